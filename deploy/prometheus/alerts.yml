@@ -160,6 +160,13 @@ groups:
             or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianRegionExcluded"}) and on (job, instance) up == 0)
         labels: {severity: page}
         annotations: {summary: A Region was removed or rolled back. It does not serve requests.}
+      - alert: MeridianIamCannotFailOver
+        expr: |
+          meridian_failover_risks{kind="iam_cannot_move"} > ignoring (kind) meridian_failover_risks{kind="no_majority"}
+            or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianIamCannotFailOver"}) and on (job, instance) up == 0)
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: No other Region can become the identity home. See meridian status --if-lost.}
       - alert: MeridianRegionBehind
         expr: |
           meridian_region_peer_canary_age_seconds > 60

@@ -47,8 +47,11 @@ WELL = {
     "meridian_keys_lease_expired": "0+0",
     "meridian_root_keys": "1+0",
     "meridian_root_key_tokens_failing": "0+0",
+    'meridian_failover_risks{kind="iam_cannot_move"}': "1+0",
+    'meridian_failover_risks{kind="no_majority"}': "1+0",
 }
 ILL = {
+    "MeridianIamCannotFailOver": {'meridian_failover_risks{kind="no_majority"}': "0+0"},
     "MeridianCallsFail": {CALLS + '{error="KMSInternalException"}': "0+300"},
     "MeridianCallsSlow": {BUCKETS % "0.25": "0+2900"},
     "MeridianCallsThrottled": {CALLS + '{error="ThrottlingException",operation="Encrypt"}': "0+3000"},

@@ -87,6 +87,13 @@ def test_a_stopped_key_is_not_shown_as_enabled(own):
     confirmed(own, "resume", key)
 
 
+def test_the_failover_page_names_single_region_keys(own):
+    console = own.status()["console"]
+    kms(own).create_key()
+    page = ask(console, "/failover", Cookie=cookie(console))[2].decode()
+    assert f"<h2>If {FIRST} is lost, something FAILS" in page and "single-Region keys" in page
+
+
 def test_what_the_console_may_not_read_is_not_shown_as_absent(own):
     console = own.status()["console"]
     allowed = {"Effect": "Allow", "Principal": {"AWS": settings.ACCOUNT}, "Action": "kms:*", "Resource": "*"}

@@ -110,11 +110,12 @@ def test_regions_are_added_removed_rebuilt_and_moved(shell):
     assert site.decrypts(site.encrypt(site.create_key(US, EU)), EU)
 
 
-@runs(f"{FAILOVER}#Promote another Region", f"{FAILOVER}#Unblock rotations", blocks=2)
+@runs(f"{FAILOVER}#Before an outage", f"{FAILOVER}#Promote another Region", f"{FAILOVER}#Unblock rotations", blocks=3)
 def test_a_lost_region_is_replaced_and_evicted(shell):
     kms = local_cluster(shell, US, EU, flags="--witness")
     keys = [kms.create_key(US, EU) for _ in range(2)]
     shell.export(KEY=keys[0])
+    assert f"IAM can move to {EU}" in shell.paste_through("status --if-lost")
     shell.run(f"meridian local kill {US}")
     shell.paste_through("key promote")
     assert [kms.members(key, EU)[0] for key in keys] == [EU, US]

@@ -94,6 +94,7 @@ class Production:
         settle: bool = True,
     ) -> None:
         self.root, self.binary = root, binary
+        self.before_command: Callable[[list[str], dict[str, str]], None] = lambda *_: None
         # Earlier releases lack some of the barrier's metrics.
         self.settles = settle and binary == settings.BINARY
         # Not from the seed: tests with one seed run at the same time.
@@ -153,15 +154,24 @@ class Production:
         return f"{region}={','.join(itertools.islice(self.hosts, size))}"
 
     def run(
-        self, *arguments: object, check: bool = True, operator: pathlib.Path | None = None
+        self,
+        *arguments: object,
+        check: bool = True,
+        operator: pathlib.Path | None = None,
+        variables: dict[str, str] | None = None,
     ) -> subprocess.CompletedProcess[str]:
-        environment = {**os.environ, "MERIDIAN_OPERATOR": str(operator or self.operator)}
+        environment = {**os.environ, "MERIDIAN_OPERATOR": str(operator or self.operator), **(variables or {})}
         command = [str(word) for word in (self.binary, *arguments)]
+        self.before_command(command, environment)
         done = subprocess.run(
             command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=240, check=False
         )
         assert not (check and done.returncode), f"{' '.join(command)}\n{done.stdout}{done.stderr}"
         return done
+
+    def api_variables(self) -> dict[str, str]:
+        name, secret = self.root_key
+        return {"AWS_ACCESS_KEY_ID": name, "AWS_SECRET_ACCESS_KEY": secret, "AWS_CA_BUNDLE": str(self.bundle)}
 
     def json(self, *arguments: object, **options: Any) -> Any:
         done = self.run(*arguments, "--json", **options)
@@ -331,7 +341,7 @@ class Production:
         shutil.copy(self.operator / "ca.pem", directory)
         shutil.copy(self.operator / "backup.key.pub", directory)
         text = re.sub(r"\[\[(voter|member)]]\n(.+\n)*", "", model.config.read_text()).replace(model.host, host)
-        text = re.sub(r"(?m)^(region|incarnation|node|issuer|secret_access_key) = .*\n", "", text)
+        text = re.sub(r"(?m)^(region|incarnation|invitation|node|issuer|secret_access_key) = .*\n", "", text)
         incarnation = json.loads((directory / "region.json").read_text())["incarnation"]
         (directory / "meridian.toml").write_text(
             f'region = "{region}"\nnode = 1\nincarnation = "{incarnation}"\ninvitation = "invitation.json"\n{text}\n'
@@ -345,18 +355,19 @@ class Production:
         until("ok", self.kms(region).list_keys)
         wait_until(lambda: self.view(region)["identity"]["ready"], "the identity key")
 
-    def replace_authority(self, register_between: bool = False) -> None:
+    def replace_authority(self, register_between: bool = False, flags: Sequence[str] = ()) -> str:
         output = self.path("authority")
-        command = ["kit", "replace", "--kit", self.kit, "--output", output]
+        command = ["kit", "replace", "--kit", self.kit, "--output", output, *flags]
         assert "Copy the files" in (said := self.fails(*command)), said
         if register_between:
             self.run("kit", "register", "--kit", output / "recovery.kit")
         for node in self.nodes:
             for new in (output / f"{node.region}-node-{node.number}").iterdir():
                 install(new, node.directory)
-        self.run(*command, "--confirm", "retire")
+        said = self.run(*command, "--confirm", "retire").stdout
         self.kit, self.operator, self.authority = output / "recovery.kit", output / "operator", output / "authority"
         self.run("kit", "unpack", "--kit", self.kit, "--output", self.authority)
+        return said
 
     def recover_command(self, *lost: str, flags: Sequence[Any] = ()) -> list[object]:
         command = ["recover", self.backups, "--kit", self.kit, *flags]

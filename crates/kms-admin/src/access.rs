@@ -132,6 +132,15 @@ impl Access {
         }
     }
 
+    /// Leaves out a Region that is known to be lost, so that nothing waits for it.
+    #[must_use]
+    pub fn without(mut self, lost: &Region) -> Self {
+        if let Way::Regions(contacts) = &mut self.way {
+            contacts.retain(|it| it.region != *lost);
+        }
+        self
+    }
+
     /// Returns the operator directory, if that is the target.
     pub fn folder(&self) -> Option<&Path> {
         self.folder.as_deref()

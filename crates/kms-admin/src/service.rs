@@ -151,6 +151,15 @@ pub trait AdminHandler: Send + Sync + 'static {
         &self,
         request: pb::CheckRecoveryRequest,
     ) -> Reply<pb::CheckRecoveryReply>;
+    /// Reports a page of the facts that decide a failover.
+    async fn failover_facts(
+        &self,
+        request: pb::FailoverFactsRequest,
+    ) -> Reply<pb::FailoverFactsReply>;
+    /// Gives an evicted Region the identity key again.
+    async fn region_readmit(&self, request: pb::RegionReadmitRequest) -> Reply<pb::ChangeReply>;
+    /// Lists, records or acknowledges exposed secrets.
+    async fn exposures(&self, request: pb::ExposuresRequest) -> Reply<pb::ExposuresReply>;
     /// Takes a backup.
     async fn backup(&self, request: pb::BackupRequest) -> Reply<BackupParts>;
 }
@@ -414,6 +423,12 @@ calls! {
         restore_secrets(RestoreSecretsRequest) -> ChangeReply;
         /// Checks that the node can decrypt and authenticate.
         check_recovery(CheckRecoveryRequest) -> CheckRecoveryReply;
+        /// Reports a page of the facts that decide a failover.
+        failover_facts(FailoverFactsRequest) -> FailoverFactsReply;
+        /// Gives an evicted Region the identity key again.
+        region_readmit(RegionReadmitRequest) -> ChangeReply;
+        /// Lists, records or acknowledges exposed secrets.
+        exposures(ExposuresRequest) -> ExposuresReply;
     }
     signed {
         /// Makes the node's Region primary of keys.

@@ -8,6 +8,8 @@ mod cost;
 mod deployment;
 mod domain_keys;
 mod explain;
+mod exposures;
+pub(crate) mod failover;
 pub(crate) mod invitation;
 mod key_stop;
 mod last_use;
@@ -480,6 +482,23 @@ impl AdminHandler for Admin {
     ) -> Reply<pb::CheckRecoveryReply> {
         let problems = self.recovery_problems(request.ciphertexts).await?;
         Ok(pb::CheckRecoveryReply { problems })
+    }
+
+    async fn failover_facts(
+        &self,
+        request: pb::FailoverFactsRequest,
+    ) -> Reply<pb::FailoverFactsReply> {
+        self.facts(request).await
+    }
+
+    async fn region_readmit(&self, request: pb::RegionReadmitRequest) -> Reply<pb::ChangeReply> {
+        let parameters = json!({ "region": request.region, "keepOut": request.keep_out });
+        self.audited("RegionReadmit", parameters, self.readmit(&request))
+            .await
+    }
+
+    async fn exposures(&self, request: pb::ExposuresRequest) -> Reply<pb::ExposuresReply> {
+        self.list_exposures(request).await
     }
 
     async fn key_last_use(&self, request: pb::KeyLastUseRequest) -> Reply<pb::KeyLastUseReply> {

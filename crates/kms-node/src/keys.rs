@@ -3,6 +3,7 @@
 pub(crate) mod access_keys;
 pub(crate) mod certificates;
 pub(crate) mod domain_keys;
+pub(crate) mod exposures;
 pub(crate) mod key_stores;
 pub(crate) mod root_keys;
 pub mod root_tokens;

@@ -37,7 +37,7 @@ pub use answers::{
 pub use authorization::{explain, key_policy::default_policy, key_states::StateName, successor};
 pub use cryptography::{
     algorithm::Algorithms,
-    identity_key::{create_identity_key, identity_replication},
+    identity_key::{create_identity_key, identity_admission, identity_replication},
 };
 pub use decision::{
     AuditFacts, Call, Circumstances, Decision, Elsewhere, Pending, RecipientFacts, RespondError,

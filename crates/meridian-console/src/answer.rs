@@ -147,6 +147,9 @@ impl Answers {
             ["keys", id] => Box::pin(self.key(&now, id, query)).await,
             ["policy"] => Box::pin(self.policy(&now, query, form)).await,
             ["access"] => Some(Box::pin(self.access(&now, query)).await),
+            ["failover"] => Some(crate::pages::failover::page(
+                Order::forecast(&*self.watch.deployment).await,
+            )),
             ["drills"] => Some(self.all_drills(&now).await),
             ["drills", name] => Some(drill_pages::runs(name, &drills::reports(name))),
             ["drills", name, run] => match drills::whole_report(name, run) {

@@ -125,13 +125,28 @@ impl Order {
 
     /// Has it done; the answer is what a terminal would show.
     pub(crate) async fn give(&self, deployment: &dyn Deployment) -> Result<String, Refused> {
+        said(&self.run(deployment).await?)
+    }
+
+    /// Returns the text of `status --if-lost`, which exits with 1 if it predicts a failure.
+    pub(crate) async fn forecast(deployment: &dyn Deployment) -> Result<String, Refused> {
+        let output = Self(vec!["status".into(), "--if-lost".into()])
+            .run(deployment)
+            .await?;
+        match output.stdout.is_empty() {
+            true => said(&output),
+            false => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        }
+    }
+
+    async fn run(&self, deployment: &dyn Deployment) -> Result<Output, Refused> {
         let mut program = deployment.program(&self.0)?;
         program.kill_on_drop(true);
         let late = |_| Refused(format!("`{self}` takes longer than {} s", LIMIT.as_secs()));
         let ended = tokio::time::timeout(LIMIT, program.output())
             .await
             .map_err(late)?;
-        said(&ended.map_err(|error| Refused(error.to_string()))?)
+        ended.map_err(|error| Refused(error.to_string()))
     }
 }
 

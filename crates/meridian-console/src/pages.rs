@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod breaking;
 pub(crate) mod drills;
+pub(crate) mod failover;
 pub(crate) mod key;
 pub(crate) mod keys;
 pub(crate) mod layout;

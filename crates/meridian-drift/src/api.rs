@@ -20,10 +20,10 @@ pub(crate) struct ApiArgs {
     /// The KMS endpoint of one Region, or of all; may be repeated [default: from the AWS
     /// configuration].
     #[arg(long, value_name = "[REGION=]URL", value_parser = read_endpoint)]
-    endpoint: Vec<(Option<String>, String)>,
+    pub(crate) endpoint: Vec<(Option<String>, String)>,
     /// Use this profile of the AWS configuration.
     #[arg(long, value_name = "NAME")]
-    profile: Option<String>,
+    pub(crate) profile: Option<String>,
 }
 
 pub(crate) fn parse_region(text: &str) -> Result<String, Infallible> {

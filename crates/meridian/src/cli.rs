@@ -48,7 +48,10 @@ enum Command {
     Local(meridian_local::commands::LocalCommand),
     /// Check the health of every Region.
     #[command(after_help = operate::region::summary::EXAMPLES)]
-    Status(operate::region::StatusArgs),
+    Status(operate::region::summary::SummaryArgs),
+    /// List the stolen secrets that still work, and how to replace them.
+    #[command(after_help = operate::secrets::EXAMPLES)]
+    Secrets(operate::secrets::SecretsArgs),
     /// Run one node.
     #[command(after_help = server::EXAMPLES)]
     Server(server::ServerArgs),
@@ -314,6 +317,7 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
             Box::pin(async { Ok(meridian_twin::run(command, AwsEnvironment::of_process()).await?) })
         }
         Command::Bench(args) => Box::pin(async { Ok(meridian_bench::run(args).await?) }),
+        Command::Secrets(args) => Box::pin(operate::secrets::run(args)),
         Command::Status(args) => Box::pin(operate::region::summary::run(args)),
         Command::Region(command) => Box::pin(async move { operate::region::run(&command).await }),
         Command::Key(command) => Box::pin(operate::key::run(command)),

@@ -54,6 +54,7 @@ const LAYERS: &[Layer] = &[
         "kms-client",
         &["kms-types", "kms-os", "kms-sigv4", "kms-pki"],
     ),
+    layer("kms-risk", &["kms-types", "kms-crypto", "kms-state"]),
     layer("kms-tlog", &["kms-crypto"]),
     layer("kms-rootkey", &["kms-types", "kms-crypto", "kms-os"]),
     layer(
@@ -132,6 +133,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "kms-node",
         &[
+            "kms-risk",
             "kms-types",
             "kms-crypto",
             "kms-state",
@@ -297,6 +299,7 @@ const LAYERS: &[Layer] = &[
     layer(
         "meridian",
         &[
+            "kms-risk",
             "kms-recovery",
             "kms-types",
             "kms-crypto",

@@ -6,11 +6,11 @@ use kms_crypto::{DomainKey, RecipientId};
 use kms_engine::{entropy::OsEntropy, keyring::RegionKeyRing};
 use kms_rootkey::{Opener, WrittenShare};
 use kms_state::{Command, Key, State};
-use kms_types::{AccountId, Entropy, KeyArn, KeyOrigin, KeySpec, Region, Timestamp};
+use kms_types::{Entropy, KeyArn, KeyOrigin, KeySpec, Region, Timestamp};
 use zeroize::Zeroizing;
 
 use super::{Admin, Reply, done, parse};
-use crate::keys::domain_keys::earlier_materials;
+use crate::keys::{domain_keys::earlier_materials, exposures::has_old_material};
 
 /// Keys in one answer.
 const MOST_EXPOSED: usize = 1_000;
@@ -153,9 +153,7 @@ impl Admin {
 /// What has to become of a key whose present material is older than the domain key; nothing if it
 /// is newer.
 fn advice(key: &Key, since: Timestamp, region: &Region) -> Option<String> {
-    let current = key.material(&key.current?)?;
-    let is_customers = key.account != AccountId::SYSTEM;
-    if !is_customers || key.lifecycle.is_scheduled() || current.created_at > since {
+    if !has_old_material(key, Some(since)) {
         return None;
     }
     let primary = key.multi_region.as_ref().map(|shared| &shared.primary);

@@ -23,6 +23,15 @@ impl Admin {
             .evict(region, scope, request.signed_order()?)
             .await
             .map_err(driver)?;
+        let identity_key = self.group.applied().state.identity_key().map(|it| it.id);
+        let note = match identity_key.is_some_and(|it| results.contains_key(&it)) {
+            true => format!(
+                ", including the identity key. IAM cannot fail over to it until you run \
+                `meridian region readmit {}`",
+                request.region
+            ),
+            false => String::new(),
+        };
         // One key that stays as it was makes the command a refusal.
         let mut refused = results
             .iter()
@@ -38,7 +47,7 @@ impl Admin {
                 results.len()
             ))),
             None => done(format!(
-                "`{}` is removed from {} keys",
+                "`{}` is removed from {} keys{note}",
                 request.region,
                 results.len()
             )),

@@ -22,6 +22,7 @@ impl Admin {
             true => Some(hash(state.clone()).await?),
             false => None,
         };
+        let exposed = self.exposure_alarm(&state).await?;
         let not_ready = self.readiness.check().err().map(|why| why.to_string());
         let peers = self.region.peers();
         let home = state.identity_home().and_then(|(home, _)| peers.get(home));
@@ -63,6 +64,8 @@ impl Admin {
                 ))
                 .chain(clock::alarm(&state))
                 .chain(restricted.alarm())
+                .chain(super::failover::alarms(&state))
+                .chain(exposed)
                 .collect(),
             identity_home: state
                 .identity_home()

@@ -96,6 +96,10 @@ impl ConfiguredCredentials {
         })
     }
 
+    pub(crate) fn ids(&self) -> impl Iterator<Item = &String> {
+        self.named.keys()
+    }
+
     pub(crate) fn contains(&self, id: &str) -> bool {
         self.named.contains_key(id)
     }

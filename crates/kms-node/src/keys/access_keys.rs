@@ -80,6 +80,10 @@ pub(crate) fn is_home(state: &State) -> bool {
 impl AccessKeys {
     /// Runs without end. Every node runs it; only the leader of the home proposes.
     pub(crate) async fn run(self: Arc<Self>) {
+        tokio::join!(self.keep_renewed(), self.prune_exposures());
+    }
+
+    async fn keep_renewed(&self) {
         let mut ticks = tokio::time::interval(INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut settled = None;
@@ -270,7 +274,7 @@ impl AccessKeys {
         })
     }
 
-    fn with_env<T>(&self, work: impl FnOnce(&mut Env<'_>) -> T) -> T {
+    pub(crate) fn with_env<T>(&self, work: impl FnOnce(&mut Env<'_>) -> T) -> T {
         work(&mut Env {
             entropy: &mut OsEntropy,
             keyring: &*self.keyring,

@@ -31,6 +31,7 @@ pub(crate) struct Metrics {
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) unidentified: Arc<UnidentifiedRefusals>,
     pub(crate) calls: Arc<Calls>,
+    pub(crate) failover_risks: super::failover_risks::FailoverRisks,
     pub(crate) traces: Option<Traces>,
     pub(crate) audit_scrub: Arc<AuditScrub>,
     pub(crate) space: Arc<Space>,
@@ -75,6 +76,16 @@ impl Metrics {
         // Only the leader knows these; other nodes leave them out.
         if let Some(link) = self.region.link() {
             leader(&mut page, &link);
+            let name = "meridian_failover_risks";
+            let help = "Keys or functions that would fail if this Region were lost, by kind, as \
+                of an earlier scrape. Other Regions' replicas are assumed to be enabled.";
+            page.family(name, Kind::Gauge, help);
+            for (kind, count) in self
+                .failover_risks
+                .counts(state.clone(), self.region.peers())
+            {
+                page.sample(name, &[("kind", kind.as_str())], whole(count as u64));
+            }
         }
         page.gauge(
             "meridian_backup_configured",

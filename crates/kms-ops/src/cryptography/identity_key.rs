@@ -5,8 +5,8 @@
 
 use kms_crypto::{DomainKey, Header, SigningKey};
 use kms_state::{
-    Command, ControlRecord, CreateKey, Directory, Origin, Proposal, ReplicaSeed, Requested, State,
-    Voter, iam::identity_key_id,
+    Command, ControlRecord, CreateKey, Origin, Proposal, ReplicaSeed, Requested, State,
+    iam::identity_key_id,
 };
 use kms_types::{
     AccountId, DeploymentId, EncryptionContext, Entropy, KeyOrigin, KeySpec, KeyUsage, NodeId,
@@ -88,8 +88,22 @@ impl KeyRing for OneKey {
 /// The next data Region that the identity key is to be replicated to, as a proposal; none when
 /// every one is a member, when this Region is not the home, or while an earlier step is under way.
 pub fn identity_replication(view: &State, env: &mut Env<'_>, node: NodeId) -> Option<Proposal> {
+    let record = view.identity_record()?;
+    if record.active_members().count() < record.members.len() {
+        return None;
+    }
+    identity_admission(view, env, node, missing_region(view, record)?)
+}
+
+/// Proposes to replicate the identity key to a Region, even an evicted one. Returns `None` outside
+/// the identity home, and while another record is outstanding.
+pub fn identity_admission(
+    view: &State,
+    env: &mut Env<'_>,
+    node: NodeId,
+    missing: &Region,
+) -> Option<Proposal> {
     let region = view.region()?;
-    let directory = view.directory()?;
     let (home, _) = view.identity_home()?;
     let register = view.register(&identity_key_id(view.deployment()?))?;
     // The home is the key's primary, and has one record outstanding at a time (rule 2).
@@ -97,12 +111,7 @@ pub fn identity_replication(view: &State, env: &mut Env<'_>, node: NodeId) -> Op
         .committed
         .as_deref()
         .filter(|_| home == region && !register.has_outstanding())?;
-    let joining =
-        |member: &kms_state::Membership| matches!(member, kms_state::Membership::Joining(_));
-    if base.members.values().any(joining) {
-        return None;
-    }
-    let missing = missing_region(directory, base)?;
+
     let seed = ReplicaSeed {
         policy: key_policy::default_policy(AccountId::SYSTEM).into(),
         description: String::new(),
@@ -132,16 +141,13 @@ pub fn identity_replication(view: &State, env: &mut Env<'_>, node: NodeId) -> Op
 
 /// A data Region that is no member. One that an operator evicted stays out for as long as it has
 /// the history that it had then: ADR 0013.
-fn missing_region<'a>(directory: &'a Directory, record: &ControlRecord) -> Option<&'a Region> {
-    let evicted =
-        |region: &Region, voter: &Voter| record.removed.get(region) == Some(&voter.incarnation);
-    let mut voters = directory
-        .voters
-        .iter()
-        .filter(|(region, _)| directory.is_data(region));
-    voters
-        .find(|(region, voter)| !record.members.contains_key(*region) && !evicted(region, voter))
-        .map(|(region, _)| region)
+fn missing_region<'a>(view: &'a State, record: &ControlRecord) -> Option<&'a Region> {
+    let directory = view.directory()?;
+    directory.voters.keys().find(|region| {
+        directory.is_data(region)
+            && !record.is_member(region)
+            && view.evicted_from_identity().all(|it| it.0 != *region)
+    })
 }
 
 /// Opens the secret of an access key from before ADR 0033; none when it does not open here.

@@ -28,13 +28,15 @@ pub(crate) enum Tab {
     Map,
     Keys,
     Access,
+    Failover,
     Drills,
 }
 
-const TABS: [(Tab, &str, &str, &str); 4] = [
+const TABS: [(Tab, &str, &str, &str); 5] = [
     (Tab::Map, "Map", "/", "m"),
     (Tab::Keys, "Keys", "/keys", "k"),
     (Tab::Access, "Access", "/access", "a"),
+    (Tab::Failover, "Failover", "/failover", "f"),
     (Tab::Drills, "Drills", "/drills", "d"),
 ];
 

@@ -31,7 +31,13 @@ use super::{
     file::{FILE, KitArgs, SealKitArgs},
     register::{AllLeaders, RegionLeader},
 };
-use crate::{failure::Failure, operate::target::Target};
+use crate::{
+    failure::Failure,
+    operate::{
+        secrets::{Exposures, Theft},
+        target::Target,
+    },
+};
 
 /// Nodes look for new certificates every five seconds.
 const RELOAD_WAIT: Duration = Duration::from_secs(12);
@@ -45,6 +51,9 @@ pub(crate) struct ReplaceArgs {
     /// The directory for the new kit, a new operator directory and each node's new certificates.
     #[arg(long, value_name = "DIR")]
     output: PathBuf,
+    /// Report a theft: an alarm stays until each exposed secret is replaced or acknowledged.
+    #[arg(long)]
+    stolen: bool,
     #[command(flatten)]
     seal: SealKitArgs,
     #[command(flatten)]
@@ -69,6 +78,11 @@ pub(super) async fn run(args: &ReplaceArgs) -> Result<(), Failure> {
     let access = Access::new(new.operator(old_pem)?, Contact::read_all(&operator)?);
     let mut leaders = AllLeaders::find(&access, &new).await?;
     let mut root = new.next_root(&old, &leaders.registrations())?;
+    // The thief can read new secrets until the old authority is retired, but not afterwards.
+    if args.stolen && (!is_retired(&root, old_pem) || Exposures::recorded(&access).await.is_empty())
+    {
+        Theft::Kit.report(&access).await;
+    }
     if !is_retired(&root, old_pem) {
         let deadline = Instant::now() + RELOAD_WAIT;
         let asked =
@@ -102,16 +116,18 @@ pub(super) async fn run(args: &ReplaceArgs) -> Result<(), Failure> {
     );
     public::write(&operator, &leaders.deliver(&root, &new).await?)?;
     replace_private(&operator.join("ca.pem"), new_pem.as_bytes())?;
+    let secrets = Theft::Kit.remaining(&access, args.stolen).await;
     let kit = args.output.join(FILE);
     say::answer(
         args.json,
-        &json!({ "kit": kit, "operator": operator }),
+        &json!({ "kit": kit, "operator": operator, "secrets": secrets.as_json() }),
         || {
             say!(
                 "The old authority is retired. Use `{}` from now on.",
                 operator.display()
             );
             say!("{}", args.seal.advice(&kit));
+            secrets.print();
         },
     );
     Ok(())

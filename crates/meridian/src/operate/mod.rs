@@ -5,6 +5,7 @@
 pub mod audit;
 pub mod authz;
 pub mod console;
+pub(crate) mod forecast;
 pub mod key;
 pub mod key_error;
 pub mod key_list;
@@ -18,4 +19,6 @@ pub mod rescue;
 pub mod root_key;
 pub mod rotation;
 pub mod safe_to_delete;
+pub(crate) mod secrets;
+mod serving;
 pub mod target;

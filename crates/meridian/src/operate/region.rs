@@ -7,6 +7,7 @@ mod found;
 mod health;
 mod prepare;
 mod promote;
+mod readmit;
 pub(crate) mod recovery_key;
 mod registers;
 mod rekey;
@@ -16,10 +17,10 @@ pub(crate) mod summary;
 mod upgrade;
 
 pub use promote::{PromoteArgs, PromoteKeyArgs, promote_key};
-pub use status::StatusArgs;
 
 use clap::{Args, Subcommand};
 use kms_admin::{
+    access::Access,
     admin_messages::{self as messages, cost_request::Command},
     confirm::ConfirmArgs,
 };
@@ -29,7 +30,7 @@ use serde_json::json;
 
 use crate::{
     failure::Failure,
-    operate::{patience::patiently, target::Target},
+    operate::{forecast::Outlook, patience::patiently, target::Target},
 };
 
 /// Of commands about any number of keys.
@@ -64,13 +65,16 @@ pub enum RegionCommand {
   meridian region evict us-east-1 --in eu-west-1                      (from every key whose primary is eu-west-1)
   meridian region evict us-east-1 --in eu-west-1 --confirm us-east-1  (even if it is running; it loses the replicas)")]
     Evict(EvictArgs),
+    /// Give an evicted Region the identity key again, so that IAM can fail over to it.
+    #[command(after_help = readmit::EXAMPLES)]
+    Readmit(readmit::ReadmitArgs),
     /// Generate the keys and identity of a new Region. Works offline.
     #[command(after_help = prepare::EXAMPLES)]
     Prepare(prepare::PrepareArgs),
     /// Add a prepared Region to the deployment, and write the invitation that its nodes need.
     #[command(visible_alias = "add", after_help = change::INVITE_EXAMPLES)]
     Invite(change::InviteArgs),
-    /// Readmit a lost Region as a new incarnation, before restoring it.
+    /// Admit a lost Region as a new incarnation, before restoring it.
     #[command(after_help = renew::EXAMPLES)]
     Renew(renew::RenewArgs),
     /// Replace the signing key, root key and domain key of a Region after a theft, and list the
@@ -135,6 +139,7 @@ pub async fn run(command: &RegionCommand) -> Result<(), Failure> {
         RegionCommand::Promote(args) => promote::promote(args).await,
         RegionCommand::RecoveryKey(args) => recovery_key::run(args).await,
         RegionCommand::Evict(args) => evict(args).await,
+        RegionCommand::Readmit(args) => readmit::run(args).await,
         RegionCommand::Prepare(args) => prepare::run(args),
         RegionCommand::Invite(args) => change::invite(args).await,
         RegionCommand::Renew(args) => renew::run(args).await,
@@ -151,7 +156,8 @@ pub async fn run(command: &RegionCommand) -> Result<(), Failure> {
 }
 
 async fn evict(args: &EvictArgs) -> Result<(), Failure> {
-    let mut client = args.access.open()?.leader(args.primary.as_ref()).await?;
+    let access = args.access.open()?;
+    let mut client = access.leader(args.primary.as_ref()).await?;
     // No key stands for every key that the asked Region leads.
     let key = args.key.map(|key| key.to_string()).unwrap_or_default();
     let mut request = messages::RegionEvictRequest {
@@ -162,8 +168,24 @@ async fn evict(args: &EvictArgs) -> Result<(), Failure> {
     let command = Command::RegionEvict(request.clone());
     request.confirmation = args.confirm.of_command(&mut client, command).await?;
     let reply = patiently(client.region_evict(request), WHY_IT_TAKES_LONG).await?;
-    print_change(&reply, args.json);
+    match args.key {
+        // Scripts repeat this for many keys.
+        Some(_) => print_change(&reply, args.json),
+        None => print_with_outlook(&reply, access, None, args.json).await,
+    }
     Ok(())
+}
+
+async fn print_with_outlook(
+    reply: &messages::ChangeReply,
+    access: Access,
+    lost: Option<&Region>,
+    as_json: bool,
+) {
+    let outlook = Outlook::of(access, lost).await;
+    outlook.answer(as_json, json!({ "summary": reply.summary }), || {
+        say!("{}", reply.summary)
+    });
 }
 
 /// What a change did, as a line or as JSON.

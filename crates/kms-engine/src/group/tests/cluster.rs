@@ -511,6 +511,24 @@ fn changed(
 
 #[async_trait]
 impl AdminHandler for TestAdmin {
+    async fn failover_facts(
+        &self,
+        _: admin::FailoverFactsRequest,
+    ) -> Result<admin::FailoverFactsReply, AdminError> {
+        Err(no_regions())
+    }
+    async fn region_readmit(
+        &self,
+        _: admin::RegionReadmitRequest,
+    ) -> Result<admin::ChangeReply, AdminError> {
+        Err(no_regions())
+    }
+    async fn exposures(
+        &self,
+        _: admin::ExposuresRequest,
+    ) -> Result<admin::ExposuresReply, AdminError> {
+        Err(no_regions())
+    }
     async fn deployment(
         &self,
         _: admin::DeploymentRequest,

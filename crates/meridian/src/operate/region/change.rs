@@ -212,7 +212,8 @@ pub(super) async fn remove(args: &RemoveArgs) -> Result<(), Failure> {
     };
     let command = Command::RegionRemove(request.clone());
     request.confirmation = confirm.of_command(&mut leader, command).await?;
-    print_change(&leader.region_remove(request).await?, args.asked.json);
+    let reply = leader.region_remove(request).await?;
+    super::print_with_outlook(&reply, access, Some(&args.region), args.asked.json).await;
     Ok(())
 }
 

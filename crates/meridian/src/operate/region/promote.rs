@@ -17,7 +17,9 @@ use super::WHY_IT_TAKES_LONG;
 use crate::{
     failure::Failure,
     kit::file::KitOpenerArgs,
-    operate::{patience::patiently, region::recovery_key::read_seed, target::Target},
+    operate::{
+        forecast::Outlook, patience::patiently, region::recovery_key::read_seed, target::Target,
+    },
 };
 
 /// A line for each key, up to so many.
@@ -130,10 +132,14 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
         request.recovery_key = read_seed(path)?.to_vec();
     }
     let mut reply = patiently(client.region_promote(request), WHY_IT_TAKES_LONG).await?;
+    let mut is_stranded = false;
     let restored = async {
         let Some(kit) = &kit else { return Ok(()) };
         let promoted = kit.read_region(&mut client).await?;
         let state = promoted.state();
+        is_stranded = state
+            .identity_record()
+            .is_some_and(|it| it.active_members().eq(lost));
         if state.identity_home().map(|(home, _)| home) == state.region() {
             let secrets = Sources(vec![&promoted]).access_secrets(&kit.backup_keys()?);
             let report = kit.restore_secrets(&mut client, &secrets).await?;
@@ -148,9 +154,16 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
         .map(|keys| BTreeMap::from_iter(keys.counts));
     let answer =
         json!({ "keys": keys, "access_keys": reply.access_keys, "keys_elsewhere": elsewhere });
-    say::answer(args.how.json, &answer, || {
-        print_keys(&keys, &reply.access_keys)
-    });
+    let print = || print_keys(&keys, &reply.access_keys);
+    if lost.is_some() {
+        let outlook = Outlook::of(access, lost).await;
+        outlook.answer(args.how.json, answer, print);
+        is_stranded |= outlook
+            .0
+            .is_ok_and(|it| it.identity_home() == lost && it.identity_holders().next().is_none());
+    } else {
+        say::answer(args.how.json, &answer, print);
+    }
     if elsewhere.is_none() && args.key.is_none() {
         say_err!(
             "warning: this node's release does not check for keys that have no replica here. \
@@ -163,6 +176,16 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
             "warning: keys that have no replica here still have the lost primary. Repeat the \
              command with `--to {region}` to promote {count} of them."
         );
+    }
+    if let Some(lost) = lost.filter(|_| is_stranded) {
+        let why = format!(
+            "no Region that responds has the identity key, so IAM cannot change. Start {lost}, or \
+            run `meridian recover --lost {lost}`; then run `meridian region readmit`"
+        );
+        if kit.is_some() || args.how.recovery_key.is_some() {
+            return Err(Failure::Description(why));
+        }
+        say_err!("warning: {why}.");
     }
     // Each key is promoted by itself (rule 7), so some may have a new primary when others were
     // refused. The exit code speaks for all of them.

@@ -30,6 +30,7 @@ use crate::{
     operate::{
         key_error::KeyError,
         root_key::{drop_retired_keys, leader_status, retire_when_enrolled},
+        secrets::{Exposures, Theft},
         target::Target,
     },
 };
@@ -59,6 +60,9 @@ pub struct RekeyArgs {
     /// Only list the keys whose material is still to be rotated.
     #[arg(long)]
     list: bool,
+    /// Report a theft: an alarm stays until each exposed secret is replaced or acknowledged.
+    #[arg(long, conflicts_with = "list")]
+    stolen: bool,
     #[command(flatten)]
     opener: OpenerArgs,
     #[command(flatten)]
@@ -74,9 +78,10 @@ pub struct RekeyArgs {
 pub(super) async fn run(args: &RekeyArgs) -> Result<(), Failure> {
     let access = args.access.open()?;
     let mut done = Vec::new();
-    if !args.list {
-        replace_keys(args, &access, &mut done).await?;
-    }
+    let secrets = match args.list {
+        true => None,
+        false => Some(replace_keys(args, &access, &mut done).await?),
+    };
     let mut leader = access.leader(Some(&args.region)).await?;
     let exposed = keys_to_rotate(&mut leader).await?;
     match args.json {
@@ -85,11 +90,16 @@ pub(super) async fn run(args: &RekeyArgs) -> Result<(), Failure> {
             let keys: Vec<_> = keys
                 .map(|key| json!({ "arn": key.arn, "what": key.what }))
                 .collect();
-            say!("{}", json!({ "done": done, "to_rotate": keys }));
+            let secrets = secrets.map(|it| it.as_json());
+            say!(
+                "{}",
+                json!({ "done": done, "to_rotate": keys, "secrets": secrets })
+            );
         }
         false => {
             done.iter().for_each(|line| say!("{line}."));
             print_exposed(&exposed);
+            secrets.iter().for_each(Exposures::print);
         }
     }
     Ok(())
@@ -99,7 +109,7 @@ async fn replace_keys(
     args: &RekeyArgs,
     access: &Access,
     done: &mut Vec<String>,
-) -> Result<(), Failure> {
+) -> Result<Exposures, Failure> {
     let region = Some(&args.region);
     let mut leader = access.leader(region).await?;
     let status = leader.status(messages::StatusRequest::default()).await?;
@@ -111,6 +121,11 @@ async fn replace_keys(
     request.confirmation = args.confirm.of_command(&mut leader, command).await?;
     let files = find_files(args, access, &status)?;
     let next = files.add_new_keys(&status)?;
+    let theft = Theft::of_node(&args.region, &status);
+    // A run that continues after the signing key has changed would report the new keys.
+    if args.stolen && status.known_signing_key != next.signing_key {
+        theft.report(access).await;
+    }
     until_taken_up(access, &status, &next, args.files.as_deref()).await?;
     // The signing key goes first: the node checks what was confirmed before anything is lost.
     request.verifying_key = next.signing_key.clone();
@@ -130,7 +145,8 @@ async fn replace_keys(
         drop_retired_keys(access, region, file, keep).await?;
     }
     verify(&status, &leader_status(access, region).await?, &next)?;
-    files.finish()
+    files.finish()?;
+    Ok(theft.remaining(access, args.stolen).await)
 }
 
 fn find_files(

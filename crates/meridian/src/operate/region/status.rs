@@ -2,6 +2,7 @@
 
 use clap::Args;
 use kms_admin::{
+    access::Access,
     health::Observations,
     operator::{BackupView, DirectoryView, NodeView, PeerView},
 };
@@ -18,7 +19,7 @@ pub struct StatusArgs {
     #[arg(long = "in", value_name = "REGION")]
     pub(super) region: Option<Region>,
     #[command(flatten)]
-    access: Target,
+    pub(super) access: Target,
     /// Print JSON.
     #[arg(long)]
     pub(super) json: bool,
@@ -26,7 +27,9 @@ pub struct StatusArgs {
 
 /// Runs the command.
 pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
-    let (reports, missing, seen) = collect(args).await?;
+    let access = args.access.open()?;
+    let seen = access.observe().await?;
+    let (reports, missing) = collect(args, &access, &seen)?;
     say::answer(args.json, &reports, || {
         reports.iter().for_each(print_report);
         for region in &missing.unreachable_regions {
@@ -45,11 +48,11 @@ pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
 }
 
 /// Returns the reports of the Regions that respond, and the names of the others.
-pub(super) async fn collect(
+pub(super) fn collect(
     args: &StatusArgs,
-) -> Result<(Vec<Report>, MissingRegions, Observations), Failure> {
-    let access = args.access.open()?;
-    let seen = access.observe().await?;
+    access: &Access,
+    seen: &Observations,
+) -> Result<(Vec<Report>, MissingRegions), Failure> {
     let responses = &seen.views;
     let mut views = responses.clone();
     let expected = access.regions().map(|(region, _)| region);
@@ -78,8 +81,8 @@ pub(super) async fn collect(
             None => access.unlisted_regions(&views),
         },
     };
-    let report = |view| Report::new(view, &seen, missing.clone());
-    Ok((views.into_iter().map(report).collect(), missing, seen))
+    let report = |view| Report::new(view, seen, missing.clone());
+    Ok((views.into_iter().map(report).collect(), missing))
 }
 
 fn has_voter(view: &NodeView, region: &Region) -> bool {

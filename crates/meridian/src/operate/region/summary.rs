@@ -8,26 +8,22 @@ use kms_os::{
 use kms_types::Availability;
 use serde::Serialize;
 use serde_json::json;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
-use tokio::time::{Instant, sleep};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     health::Report,
     status::{StatusArgs, collect},
 };
-use crate::failure::Failure;
-
-/// A node is not ready for a moment after a founding, its start or an election, and scripts run
-/// this command right after each.
-const READY_WAIT: Duration = Duration::from_secs(3);
-const READY_PAUSE: Duration = Duration::from_millis(250);
+use crate::{
+    failure::Failure,
+    operate::{forecast, serving::observe_when_ready},
+};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   meridian status                                the local cluster
   meridian status --operator deployment/operator --json
+  meridian status --if-lost us-east-1            what would fail without it; exits with 1 if anything
+  meridian status --if-lost --profile admin      each Region in turn, with aliases and permissions
 Exits with 0 only if every node serves and there is no alarm. A Region with an alarm is unhealthy:
 degraded while a node still serves, and otherwise down. One that could not be checked completely is
 unknown. `meridian region status` shows more detail.";
@@ -56,16 +52,21 @@ struct RegionSummary {
     warnings: BTreeSet<String>,
 }
 
-pub(crate) async fn run(args: StatusArgs) -> Result<(), Failure> {
-    let began = Instant::now();
-    let is_unready = |view: &NodeView| view.ready == Some(false) && view.not_admitted.is_none();
-    let (reports, missing, seen) = loop {
-        let (reports, missing, seen) = collect(&args).await?;
-        if began.elapsed() >= READY_WAIT || !seen.views.iter().any(is_unready) {
-            break (reports, missing, seen);
-        }
-        sleep(READY_PAUSE).await;
-    };
+#[derive(Debug, clap::Args)]
+pub(crate) struct SummaryArgs {
+    #[command(flatten)]
+    args: StatusArgs,
+    #[command(flatten)]
+    forecast: forecast::ForecastArgs,
+}
+
+pub(crate) async fn run(SummaryArgs { args, forecast }: SummaryArgs) -> Result<(), Failure> {
+    let access = args.access.open()?;
+    if forecast.if_lost.is_some() {
+        return forecast::run(&forecast, &access, args.json).await;
+    }
+    let seen = observe_when_ready(&access).await?;
+    let (reports, missing) = collect(&args, &access, &seen)?;
     let summarize = |region: &str| RegionSummary::new(seen.judge(region), seen.best_view(region));
     let mut regions: BTreeMap<&str, RegionSummary> = BTreeMap::new();
     for report in &reports {

@@ -1,0 +1,203 @@
+//! Recognizes whether a secret is still the one that was stolen.
+
+use kms_crypto::sigv4::{SigningSecret, beginning};
+use kms_ops::iam;
+use kms_risk::secrets::{SecretEntry, SecretKind};
+use kms_state::{Command, Key, Notice, State};
+use kms_types::{AccountId, Timestamp};
+use std::{sync::Arc, time::Duration};
+
+use super::access_keys::AccessKeys;
+
+const NOTICES_PER_ENTRY: usize = 1_000;
+const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(crate) type NamedNotice = (String, Notice);
+
+pub(crate) fn recorded(state: &State) -> Vec<NamedNotice> {
+    let exposed = state.notices().filter(|it| *it.1 != Notice::KeptOut);
+    exposed
+        .map(|(name, notice)| (name.clone(), notice.clone()))
+        .collect()
+}
+
+pub(crate) fn commands(add: &[NamedNotice], remove: &[NamedNotice]) -> Vec<Command> {
+    let command = |add: &[_], remove: &[_]| Command::ChangeNotices {
+        add: add.to_vec(),
+        remove: remove.to_vec(),
+    };
+    let added = add.chunks(NOTICES_PER_ENTRY).map(|it| command(it, &[]));
+    added
+        .chain(remove.chunks(NOTICES_PER_ENTRY).map(|it| command(&[], it)))
+        .collect()
+}
+
+/// Returns `true` if an account's key still encrypts with material from before `since`.
+pub(crate) fn has_old_material(key: &Key, since: Option<Timestamp>) -> bool {
+    let current = key.current.and_then(|it| key.material(&it));
+    key.account != AccountId::SYSTEM
+        && !key.lifecycle.is_scheduled()
+        && current.is_some_and(|it| since.is_none_or(|since| it.created_at <= since))
+}
+
+impl AccessKeys {
+    /// Returns a notice for each of the Region's present secrets of one kind.
+    pub(crate) fn current_secrets(&self, state: &State, entry: &SecretEntry) -> Vec<NamedNotice> {
+        let notice = |id: &str, version, fingerprint| {
+            let separator = if id.is_empty() { "" } else { ":" };
+            (
+                [entry.name, id].join(separator),
+                Notice::Exposed {
+                    version,
+                    fingerprint,
+                },
+            )
+        };
+        let plain = |id: &str| notice(id, 0, Vec::new());
+        let secrets = state.identity().access_key_secrets();
+        let domain = state.domain_versions().last().copied();
+        match entry.kind {
+            SecretKind::SigningKey => vec![notice("", 0, signing_key(state))],
+            SecretKind::Issuer => vec![notice("", retired_authorities(state), Vec::new())],
+            SecretKind::Authority
+            | SecretKind::Operator
+            | SecretKind::NodeKey
+            | SecretKind::ApiCertificate => {
+                vec![plain("")]
+            }
+            // A witness has none of the others.
+            _ if domain.is_none() => Vec::new(),
+            // The Region may already list the new root key, so the whole rekey is awaited.
+            SecretKind::RootKey => vec![notice("", 0, signing_key(state))],
+            SecretKind::DomainKey | SecretKind::KeyMaterial => {
+                Vec::from_iter(domain.map(|it| notice("", it, Vec::new())))
+            }
+            SecretKind::AccessKey => secrets
+                .filter(|it| state.identity().access_key(&it.id).is_some())
+                .map(|it| plain(&it.id))
+                .collect(),
+            SecretKind::Credential => {
+                // Outside the home there are only keys for single days, and the last lasts longest.
+                let day =
+                    iam::access_key_day(state) + state.access_key_days_left().unwrap_or_default();
+                self.configured
+                    .ids()
+                    .map(|id| notice(id, day, self.fingerprints(state, id, day).concat()))
+                    .collect()
+            }
+            SecretKind::Sessions | SecretKind::External | SecretKind::OldData => vec![plain("")],
+        }
+    }
+
+    /// Returns `false` only if this node can tell that the secret has been replaced.
+    pub(crate) fn is_exposed(&self, state: &State, (name, notice): &NamedNotice) -> bool {
+        let (
+            Some((entry, id)),
+            Notice::Exposed {
+                version,
+                fingerprint,
+            },
+        ) = (SecretEntry::parse(name), notice)
+        else {
+            return true;
+        };
+        let has_same_domain_key = || state.domain_versions().last() <= Some(version);
+        match entry.kind {
+            SecretKind::Authority => state.trust_root().is_none_or(|it| it.authorities.len() > 1),
+            SecretKind::Issuer => retired_authorities(state) <= *version,
+            SecretKind::SigningKey => signing_key(state) == *fingerprint,
+            SecretKind::RootKey => {
+                signing_key(state) == *fingerprint || state.root_keys().len() > 1
+            }
+            SecretKind::DomainKey => has_same_domain_key(),
+            SecretKind::KeyMaterial => {
+                let since = state
+                    .domain_key_replaced_at(*version)
+                    .or(state.domain_key_since())
+                    .filter(|_| !has_same_domain_key());
+                since.is_none() || state.keys().any(|it| has_old_material(it, since))
+            }
+            SecretKind::AccessKey => state.identity().access_key(id).is_some(),
+            SecretKind::Credential => {
+                let current = self.fingerprints(state, id, *version);
+                let is_unknown = current.is_empty() || fingerprint.is_empty();
+                self.configured.contains(id)
+                    && (is_unknown
+                        || current
+                            .iter()
+                            .any(|it| fingerprint.as_chunks().0.contains(it)))
+            }
+            SecretKind::Operator
+            | SecretKind::NodeKey
+            | SecretKind::ApiCertificate
+            | SecretKind::Sessions
+            | SecretKind::External
+            | SecretKind::OldData => true,
+        }
+    }
+
+    /// Covers the home's secret, and any that this node is configured with.
+    fn fingerprints(&self, state: &State, id: &str, day: u32) -> Vec<[u8; 32]> {
+        let region = state.region().map_or("", |it| it.as_str());
+        let own = self
+            .configured
+            .secrets()
+            .into_iter()
+            .filter(|it| it.id == id);
+        let own = own.map(|it| SigningSecret::whole(it.secret.to_owned().into()));
+        let all = own.chain(self.with_env(|env| iam::access_key_signer(state, env, id)));
+        all.filter_map(|it| {
+            Some(
+                it.request_key(beginning(day), region, "kms")?
+                    .sign("exposed"),
+            )
+        })
+        .collect()
+    }
+
+    /// Deletes the notices of replaced secrets. Runs until it is dropped.
+    pub(super) async fn prune_exposures(self: &Arc<Self>) {
+        loop {
+            tokio::time::sleep(PRUNE_INTERVAL).await;
+            self.group.until_leader().await;
+            let state = self.group.applied().state.clone();
+            let mut notices = recorded(&state);
+            // Another node may still be configured with a stolen credential, so its notice stays
+            // for as long as its fingerprint can be derived.
+            notices.retain(|it| matches!(it.1, Notice::Exposed { version, .. } if version <= iam::access_key_day(&state)));
+            if notices.is_empty() {
+                continue;
+            }
+            let keys = self.clone();
+            let replaced = kms_raft::blocking(move || {
+                notices.retain(|it| !keys.is_exposed(&state, it));
+                notices
+            });
+            for command in commands(&[], &replaced.await.unwrap_or_default()) {
+                if let Err(error) = self.group.propose(self.group.own_proposal(command)).await {
+                    tracing::warn!(%error, "cannot delete the notices of replaced secrets");
+                }
+            }
+        }
+    }
+}
+
+fn signing_key(state: &State) -> Vec<u8> {
+    let own = || {
+        Some(
+            state
+                .directory()?
+                .voters
+                .get(state.region()?)?
+                .verifying_key
+                .0
+                .to_vec(),
+        )
+    };
+    own().unwrap_or_default()
+}
+
+fn retired_authorities(state: &State) -> u32 {
+    let count = state.trust_root().map_or(0, |it| it.retired.len());
+    count.try_into().unwrap_or(u32::MAX)
+}

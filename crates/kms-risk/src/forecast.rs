@@ -1,0 +1,439 @@
+//! Predicts what fails if one Region is lost and the operator follows the manual.
+
+use kms_types::{KeyId, Region};
+use serde::{Serialize, Serializer};
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::facts::{DeploymentFacts, KeyCondition, KeyFacts, RecordSummary, RegionFacts};
+
+/// Even an idle Region writes a backup every minute.
+const MAX_BACKUP_AGE_MS: u64 = 5 * 60_000;
+
+/// The consequences of losing one Region.
+#[derive(Debug, Default, Serialize)]
+pub struct Forecast {
+    /// Whether the others can still agree on shared changes.
+    pub majority_remains: bool,
+    /// The Regions that are, or can become, the identity home afterwards.
+    pub identity_homes: Vec<Region>,
+    /// The age of the Region's newest scheduled backup.
+    pub backup_age_ms: Option<u64>,
+    /// The number of keys that work in the Region today.
+    pub usable_keys: usize,
+    /// For each other data Region, the number of those that work there.
+    pub usable_in: BTreeMap<Region, usize>,
+    /// What would fail, and what is at risk.
+    pub findings: Vec<Finding>,
+}
+
+/// One consequence, with its remedy.
+#[derive(Debug, Serialize)]
+pub struct Finding {
+    /// Its kind.
+    pub kind: Risk,
+    /// `false` for a warning.
+    pub fails: bool,
+    /// What happens, and why.
+    pub problem: String,
+    /// What to do before the loss. `KEY` stands for each of `keys`.
+    pub fix: String,
+    /// The keys concerned.
+    pub keys: BTreeSet<KeyId>,
+}
+
+/// The kinds of finding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[expect(missing_docs, reason = "docs/operate/failover.md explains each")]
+pub enum Risk {
+    NoMajority,
+    IamCannotMove,
+    AccessKeys,
+    KeysUnavailable,
+    SingleRegionKeys,
+    KeysNotPromotable,
+    AccessDiffers,
+    ReplicaUnusable,
+    TagsDiffer,
+    Isolation,
+    Backup,
+}
+
+impl Risk {
+    /// Returns its name in JSON and in metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::NoMajority => "no_majority",
+            Self::IamCannotMove => "iam_cannot_move",
+            Self::AccessKeys => "access_keys",
+            Self::KeysUnavailable => "keys_unavailable",
+            Self::SingleRegionKeys => "single_region_keys",
+            Self::KeysNotPromotable => "keys_not_promotable",
+            Self::AccessDiffers => "access_differs",
+            Self::ReplicaUnusable => "replica_unusable",
+            Self::TagsDiffer => "tags_differ",
+            Self::Isolation => "isolation",
+            Self::Backup => "backup",
+        }
+    }
+}
+
+impl Serialize for Risk {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
+    }
+}
+
+impl Forecast {
+    /// Adds a finding, or a key to an equal one.
+    pub fn add(
+        &mut self,
+        kind: Risk,
+        problem: impl Into<String>,
+        fix: impl Into<String>,
+        key: Option<KeyId>,
+    ) {
+        let problem = problem.into();
+        let fix = fix.into();
+        let place = self
+            .findings
+            .binary_search_by(|it| (it.kind, &it.problem, &it.fix).cmp(&(kind, &problem, &fix)));
+        let at = place.unwrap_or_else(|at| {
+            let fails = !matches!(
+                kind,
+                Risk::ReplicaUnusable | Risk::TagsDiffer | Risk::Isolation | Risk::Backup
+            );
+            self.findings.insert(
+                at,
+                Finding {
+                    kind,
+                    fails,
+                    problem,
+                    fix,
+                    keys: BTreeSet::new(),
+                },
+            );
+            at
+        });
+        if let Some(finding) = self.findings.get_mut(at) {
+            finding.keys.extend(key);
+        }
+    }
+
+    /// Returns `true` if something would stop working.
+    pub fn fails(&self) -> bool {
+        self.findings.iter().any(|it| it.fails)
+    }
+}
+
+/// The deployment after the loss.
+struct Aftermath<'a> {
+    facts: &'a DeploymentFacts,
+    lost: &'a Region,
+    /// The data Regions that still serve.
+    survivors: BTreeMap<&'a Region, &'a RegionFacts>,
+    /// Those of them that reach a majority.
+    with_majority: BTreeSet<&'a Region>,
+    forecast: Forecast,
+}
+
+/// Returns the consequences of losing a Region, besides any that do not serve already.
+pub fn if_lost(facts: &DeploymentFacts, lost: &Region) -> Forecast {
+    let others = facts.regions.iter().filter(|it| it.0 != lost);
+    let survivors = others.clone().filter(|it| facts.directory.is_data(it.0));
+    let with_majority = survivors.clone().filter(|(region, own)| {
+        let reached = others
+            .clone()
+            .filter(|(peer, it)| it.votes && it.hears(region) && own.hears(peer));
+        own.votes && facts.directory.is_majority(reached.map(|it| it.0))
+    });
+    let forecast = Forecast {
+        usable_in: survivors.clone().map(|it| (it.0.clone(), 0)).collect(),
+        ..Forecast::default()
+    };
+    let mut after = Aftermath {
+        facts,
+        lost,
+        survivors: survivors.collect(),
+        with_majority: with_majority.map(|it| it.0).collect(),
+        forecast,
+    };
+    let own = match facts.regions.get(lost) {
+        Some(own) => own,
+        None => &facts.inferred(lost),
+    };
+    after.majority();
+    after.identities(own);
+    after.backup(own);
+    own.keys.iter().for_each(|(id, key)| after.key(*id, key));
+    after.bounds();
+    after.forecast
+}
+
+impl<'a> Aftermath<'a> {
+    fn majority(&mut self) {
+        for (region, facts) in &self.facts.regions {
+            for peer in &facts.isolated_from {
+                let problem =
+                    format!("{region} is isolated from {peer}, so changes may be missing");
+                let fix = format!(
+                    "meridian region return {peer} --in {region}, or meridian region return {region}"
+                );
+                self.forecast.add(Risk::Isolation, problem, fix, None);
+            }
+        }
+        self.forecast.majority_remains = !self.with_majority.is_empty();
+        if !self.forecast.majority_remains {
+            let problem = match self.survivors.is_empty() {
+                true => "no data Region remains",
+                false => {
+                    "no majority remains, so shared changes stop, and promotions need --unsafe"
+                }
+            };
+            self.forecast
+                .add(Risk::NoMajority, problem, self.majority_fix(), None);
+        }
+    }
+
+    fn majority_fix(&self) -> String {
+        let voters = &self.facts.directory.voters;
+        match voters
+            .keys()
+            .find(|it| *it != self.lost && !self.facts.regions.contains_key(it))
+        {
+            Some(down) => format!("start {down}, or run meridian recover --kit FILE --lost {down}"),
+            None if self.survivors.is_empty() => {
+                "meridian region prepare NAME --output DIR, then meridian region invite".into()
+            }
+            None if voters.len() > 2 => "reconnect the Regions; see meridian region status".into(),
+            None => {
+                "meridian region prepare NAME --witness --output DIR, then meridian region invite"
+                    .into()
+            }
+        }
+    }
+
+    fn identities(&mut self, own: &RegionFacts) {
+        for (region, facts) in &self.survivors {
+            for id in own
+                .credentials
+                .iter()
+                .zip(&facts.credentials)
+                .flat_map(|(ours, theirs)| ours - theirs)
+            {
+                let fix = format!(
+                    "copy its entry, without the secret, to each meridian.toml of {region}"
+                );
+                self.forecast.add(
+                    Risk::AccessKeys,
+                    format!("{region} rejects the configured access key {id}"),
+                    fix,
+                    None,
+                );
+            }
+            if facts.unverifiable_access_keys > 0 {
+                let problem = format!("{region} cannot verify some access keys");
+                let fix = "repeat the last meridian region promote with --kit FILE";
+                self.forecast.add(Risk::AccessKeys, problem, fix, None);
+            }
+        }
+        let home = self.facts.identity_home();
+        if let Some(home) = home.filter(|it| self.survivors.contains_key(it)) {
+            return self.forecast.identity_homes.push(home.clone());
+        }
+        let holders = Vec::from_iter(self.facts.identity_holders().filter(|it| *it != self.lost));
+        self.forecast.identity_homes = holders
+            .iter()
+            .copied()
+            .filter(|it| self.with_majority.contains(it))
+            .cloned()
+            .collect();
+        if self.forecast.identity_homes.is_empty() {
+            let (why, fix) = match self.survivors.keys().find(|it| !holders.contains(it)) {
+                Some(region) => (
+                    format!("{region} lacks the identity key"),
+                    format!("meridian region readmit {region}"),
+                ),
+                None => (
+                    "moving the identity home needs a majority".into(),
+                    self.majority_fix(),
+                ),
+            };
+            let problem = format!("IAM cannot change, not even to delete an access key: {why}");
+            self.forecast.add(Risk::IamCannotMove, problem, fix, None);
+        }
+        if self
+            .survivors
+            .values()
+            .any(|it| it.unrecoverable_access_keys > 0)
+        {
+            let problem = "access keys end within 90 days, because no recovery key opens them";
+            self.forecast.add(
+                Risk::AccessKeys,
+                problem,
+                "meridian kit register --kit FILE",
+                None,
+            );
+        }
+    }
+
+    fn backup(&mut self, own: &RegionFacts) {
+        self.forecast.backup_age_ms = own.backup_age_ms;
+        if self.facts.directory.is_data(self.lost)
+            && !self.facts.unchecked.contains_key(self.lost)
+            && own.backup_age_ms.is_none_or(|it| it > MAX_BACKUP_AGE_MS)
+        {
+            let problem = "no recent scheduled backup is known, so data may be lost for good";
+            let fix = format!(
+                "configure [backup], and check meridian region status --in {}",
+                self.lost
+            );
+            self.forecast.add(Risk::Backup, problem, fix, None);
+        }
+    }
+
+    fn key(&mut self, id: KeyId, own: &KeyFacts) {
+        let is_usable = own.condition == KeyCondition::Usable;
+        self.forecast.usable_keys += usize::from(is_usable);
+        let Some(record) = self.facts.record(&id) else {
+            if is_usable {
+                let problem = "single-Region keys do not work until it returns or is recovered";
+                let fix = "aws kms create-key --multi-region, replicate it, and re-encrypt";
+                self.forecast
+                    .add(Risk::SingleRegionKeys, problem, fix, Some(id));
+            }
+            return;
+        };
+        let replicas = self.replicas(id, record);
+        for (condition, region) in &replicas {
+            let works = is_usable
+                && *condition == KeyCondition::Usable
+                && (!own.has_bound || self.with_majority.contains(region));
+            if let Some(count) = self.forecast.usable_in.get_mut(region) {
+                *count += usize::from(works);
+            }
+        }
+        let best = replicas.iter().min().copied();
+        if is_usable && best.is_none_or(|it| it.0 != KeyCondition::Usable) {
+            let (why, fix) = self.remedy(best, record);
+            self.forecast.add(
+                Risk::KeysUnavailable,
+                format!("keys stop decrypting: {why}"),
+                fix,
+                Some(id),
+            );
+        } else if is_usable {
+            self.unusable_replicas(id, &replicas, record);
+        }
+
+        if record.primary != *self.lost || own.condition == KeyCondition::PendingDeletion {
+            return;
+        }
+        let candidates = Vec::from_iter(replicas.iter().filter(|(condition, region)| {
+            record.active_members.contains(region)
+                && !matches!(
+                    condition,
+                    KeyCondition::PendingDeletion | KeyCondition::Unavailable
+                )
+        }));
+        if !candidates
+            .iter()
+            .any(|it| self.with_majority.contains(it.1))
+        {
+            let (why, fix) = self.remedy(best.filter(|_| candidates.is_empty()), record);
+            self.forecast.add(
+                Risk::KeysNotPromotable,
+                format!("keys cannot be promoted: {why}"),
+                fix,
+                Some(id),
+            );
+        }
+    }
+
+    /// Clients may fail over to another Region than the one whose replica works.
+    fn unusable_replicas(
+        &mut self,
+        id: KeyId,
+        replicas: &[(KeyCondition, &Region)],
+        record: &RecordSummary,
+    ) {
+        for replica in replicas.iter().filter(|it| it.0 != KeyCondition::Usable) {
+            if self
+                .survivors
+                .get(replica.1)
+                .is_some_and(|it| it.keys.contains_key(&id))
+            {
+                let (problem, fix) = self.remedy(Some(*replica), record);
+                self.forecast
+                    .add(Risk::ReplicaUnusable, problem, fix, Some(id));
+            }
+        }
+    }
+
+    fn replicas(&self, id: KeyId, record: &RecordSummary) -> Vec<(KeyCondition, &'a Region)> {
+        let replicas = self.survivors.iter().map(|(region, facts)| {
+            let condition = facts.keys.get(&id).map(|it| it.condition);
+            let condition = condition.filter(|it| {
+                *it == KeyCondition::Creating || record.active_members.contains(region)
+            });
+            (condition.unwrap_or(KeyCondition::Unavailable), *region)
+        });
+        replicas.collect()
+    }
+
+    /// Returns the cause and the fix, given the replica that is closest to working.
+    fn remedy(
+        &self,
+        replica: Option<(KeyCondition, &Region)>,
+        record: &RecordSummary,
+    ) -> (String, String) {
+        let Some((condition, region)) = replica else {
+            return ("too few Regions remain".into(), self.majority_fix());
+        };
+        let aws = |command| format!("aws kms {command} --key-id KEY --region {region}");
+        let (why, fix) = match condition {
+            KeyCondition::Usable | KeyCondition::Creating => {
+                ("lacks material", "meridian rotation status".into())
+            }
+            KeyCondition::Disabled => ("is disabled", aws("enable-key")),
+            KeyCondition::Stopped => ("is stopped", "meridian key resume KEY".into()),
+            KeyCondition::PendingDeletion => (
+                "is pending deletion",
+                format!("{} && {}", aws("cancel-key-deletion"), aws("enable-key")),
+            ),
+            KeyCondition::PendingImport => {
+                ("awaits an import", aws("import-key-material") + " ...")
+            }
+            KeyCondition::Unavailable => (
+                "is absent or evicted",
+                format!(
+                    "aws kms replicate-key --key-id KEY --replica-region {region} --region {0} \
+                    --policy \"$(aws kms get-key-policy --key-id KEY --region {0} \
+                    --query Policy --output text)\"",
+                    record.primary
+                ),
+            ),
+        };
+        (format!("the replica in {region} {why}"), fix)
+    }
+
+    /// A bound also ends the survivors' own keys, once their lease from a majority expires.
+    fn bounds(&mut self) {
+        let fix = self.majority_fix();
+        for (region, facts) in self
+            .survivors
+            .iter()
+            .filter(|it| !self.with_majority.contains(it.0))
+        {
+            let problem = format!("keys stop decrypting in {region}: their bound needs a majority");
+            for (id, key) in &facts.keys {
+                if key.has_bound && key.condition == KeyCondition::Usable {
+                    self.forecast
+                        .add(Risk::KeysUnavailable, &problem, &fix, Some(*id));
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

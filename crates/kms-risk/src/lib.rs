@@ -1,0 +1,5 @@
+//! What the loss of a Region or the theft of a file would cost. Nothing here does I/O.
+
+pub mod facts;
+pub mod forecast;
+pub mod secrets;

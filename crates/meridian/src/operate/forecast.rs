@@ -1,0 +1,210 @@
+//! `meridian status --if-lost`, and the same forecast after commands that change it.
+
+mod access;
+mod text;
+
+use clap::Args;
+use futures::future::join_all;
+use kms_admin::{
+    AdminClient, AdminError, OperatorError, access::Access, admin_messages::FailoverFactsRequest,
+};
+use kms_os::{error::explain, say, say_err, table::escape_text};
+use kms_risk::{
+    facts::{DeploymentFacts, KEYS_PER_PAGE, RegionFacts},
+    forecast::{Forecast, Risk, if_lost},
+};
+use kms_types::Region;
+use serde_json::{Value, json};
+use std::{collections::BTreeMap, time::Duration};
+
+use super::serving;
+use crate::failure::Failure;
+
+/// The command has done its work by then, and a runbook waits for it.
+const OUTLOOK_LIMIT: Duration = Duration::from_secs(10);
+
+type Forecasts = BTreeMap<Region, Forecast>;
+
+#[derive(Debug, Args)]
+pub(crate) struct ForecastArgs {
+    /// Predict what fails if this Region is lost, or each Region in turn. Changes nothing.
+    #[arg(long, value_name = "REGION", conflicts_with = "region")]
+    pub(super) if_lost: Option<Option<Region>>,
+    /// The KMS endpoint of one Region, or of all, for comparing aliases and permissions; may be
+    /// repeated [default: the leaders' API addresses].
+    #[arg(long, value_name = "[REGION=]URL", requires = "if_lost")]
+    #[arg(value_parser = kms_client::read_endpoint)]
+    endpoint: Vec<(Option<String>, String)>,
+    /// Compare aliases and permissions with this profile of the AWS configuration.
+    #[arg(long, value_name = "NAME", requires = "if_lost")]
+    profile: Option<String>,
+}
+
+pub(super) async fn run(
+    args: &ForecastArgs,
+    access: &Access,
+    as_json: bool,
+) -> Result<(), Failure> {
+    let facts = collect(access, None).await?;
+    let voters = facts.directory.voters.keys();
+    let named = args.if_lost.as_ref().and_then(Option::as_ref);
+    let mut forecasts = forecast(
+        &facts,
+        voters
+            .clone()
+            .filter(|it| named.is_none_or(|named| named == *it)),
+    );
+    if forecasts.is_empty() {
+        return Err(Failure::Description(format!(
+            "--if-lost takes one of: {}",
+            text::list(voters)
+        )));
+    }
+    let compared = access::compare(args, access, &facts, &mut forecasts).await;
+    let unchecked = Vec::from_iter(unchecked(&facts).chain(compared.failed.clone()));
+    let failing = text::list(forecasts.iter().filter(|it| it.1.fails()).map(|it| it.0));
+    let (verdict, result) = match (failing.is_empty(), unchecked.is_empty()) {
+        (false, _) => (
+            "fails",
+            Err(format!("something fails with the loss of: {failing}")),
+        ),
+        (true, false) => ("unknown", Err("not everything could be checked".into())),
+        (true, true) => ("survives", Ok(())),
+    };
+    let answer = json!({
+        "verdict": verdict,
+        "if_lost": forecasts,
+        "access_checked": compared.failed.is_empty() && compared.skipped.is_empty(),
+        "unchecked": unchecked,
+    });
+    say::answer(as_json, &answer, || {
+        for (lost, forecast) in &forecasts {
+            say!(
+                "{}\n",
+                text::whole(&facts, lost, forecast, unchecked.is_empty())
+            );
+        }
+        for what in &unchecked {
+            say!("Could not check {}.", escape_text(what));
+        }
+        for whose in &compared.skipped {
+            say!(
+                "The aliases and permissions of {whose} were not checked: pass a --profile for that."
+            );
+        }
+    });
+    result.map_err(Failure::Description)
+}
+
+/// The risks that remain after a change.
+pub(super) struct Outlook(pub(super) Result<DeploymentFacts, String>);
+
+impl Outlook {
+    /// A `lost` Region is not contacted.
+    pub(super) async fn of(access: Access, lost: Option<&Region>) -> Self {
+        let access = lost.into_iter().fold(access, Access::without);
+        Self(
+            match tokio::time::timeout(OUTLOOK_LIMIT, collect(&access, lost)).await {
+                Ok(facts) => facts.map_err(|error| explain(&error)),
+                Err(_) => Err("it takes too long".into()),
+            },
+        )
+    }
+
+    /// Prints a command's result, and adds the forecast to its JSON or to standard error.
+    pub(super) fn answer(&self, as_json: bool, mut answer: Value, print: impl FnOnce()) {
+        let forecasts = self.0.as_ref().map(|it| forecast(it, it.regions.keys()));
+        let unchecked = match &self.0 {
+            Ok(facts) => unchecked(facts).collect(),
+            Err(why) => vec![format!("the next loss: {why}")],
+        };
+        if let Value::Object(fields) = &mut answer {
+            fields.insert("if_lost".into(), json!(forecasts.as_ref().ok()));
+            fields.insert("unchecked".into(), json!(unchecked));
+        }
+        say::answer(as_json, &answer, || {
+            print();
+            for (lost, forecast) in forecasts.iter().flatten() {
+                let found = forecast
+                    .findings
+                    .iter()
+                    .filter(|it| it.fails && it.kind != Risk::SingleRegionKeys);
+                let lines = String::from_iter(found.map(text::finding));
+                if !lines.is_empty() {
+                    say_err!("If {lost} is lost next:{lines}");
+                }
+            }
+            for what in &unchecked {
+                say_err!("Could not check {}.", escape_text(what));
+            }
+            say_err!("`meridian status --if-lost` has the whole forecast.");
+        });
+    }
+}
+
+fn forecast<'a>(facts: &DeploymentFacts, lost: impl Iterator<Item = &'a Region>) -> Forecasts {
+    lost.map(|it| (it.clone(), if_lost(facts, it))).collect()
+}
+
+fn unchecked(facts: &DeploymentFacts) -> impl Iterator<Item = String> {
+    facts
+        .unchecked
+        .iter()
+        .map(|(region, why)| format!("{region}, {why}"))
+}
+
+async fn collect(access: &Access, lost: Option<&Region>) -> Result<DeploymentFacts, OperatorError> {
+    let regions = serving::regions(access).await?;
+    let reads = regions
+        .iter()
+        .flat_map(|(region, it)| Some((region, it.nodes.first()?.clone())));
+    let mut reports = BTreeMap::new();
+    let mut errors = BTreeMap::new();
+    for (region, result) in
+        join_all(reads.map(async |(region, node)| (region, read(node).await))).await
+    {
+        match result {
+            Ok(facts) => reports.extend([(region.clone(), facts)]),
+            Err(error) => errors.extend([(region, error)]),
+        }
+    }
+    if reports.is_empty() {
+        let error = errors.into_values().next();
+        return Err(error
+            .unwrap_or(AdminError::Unavailable("no Region serves".into()))
+            .into());
+    }
+    let mut facts = DeploymentFacts::new(reports);
+    for (region, serving) in &regions {
+        let why = match errors.get(region) {
+            _ if facts.regions.contains_key(region) => continue,
+            Some(error) => error.to_string(),
+            None if !serving.is_known && Some(region) != lost => "its addresses are unknown".into(),
+            None => {
+                let why = "which does not serve this command and counts as lost";
+                facts.unchecked.insert(region.clone(), why.into());
+                continue;
+            }
+        };
+        facts.regions.insert(region.clone(), facts.inferred(region));
+        facts
+            .unchecked
+            .insert(region.clone(), format!("which is assumed to work: {why}"));
+    }
+    Ok(facts)
+}
+
+async fn read(mut node: AdminClient) -> Result<RegionFacts, AdminError> {
+    let mut keys = BTreeMap::new();
+    loop {
+        let after = keys.keys().next_back().map(ToString::to_string);
+        let reply = node.failover_facts(FailoverFactsRequest { after }).await?;
+        let page: RegionFacts = kms_state::decode(&reply.facts)
+            .map_err(|error| AdminError::Internal(error.to_string()))?;
+        let is_last = page.keys.len() < KEYS_PER_PAGE;
+        keys.extend(page.keys);
+        if is_last {
+            return Ok(RegionFacts { keys, ..page });
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Adds to a forecast the aliases and permissions that replicas lack.
+
+use futures::{StreamExt, stream};
+use kms_admin::access::Access;
+use kms_client::AwsEnvironment;
+use kms_risk::{
+    facts::{DeploymentFacts, KeyCondition},
+    forecast::{Forecast, Risk},
+};
+use kms_types::{AccountId, KeyArn, KeyId};
+use meridian_drift::{AccessGap, ReplicaComparer};
+use shell_words::quote;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ForecastArgs, Forecasts};
+
+const CONCURRENT_KEYS: usize = 8;
+const KEYS_PER_PROGRESS_LINE: usize = 500;
+/// A default profile is often one for AWS, so it is used only if the operator names it.
+const CREDENTIAL_VARIABLES: [&str; 3] = [
+    "AWS_ACCESS_KEY_ID",
+    "AWS_PROFILE",
+    "AWS_SHARED_CREDENTIALS_FILE",
+];
+
+/// What has not been compared.
+#[derive(Default)]
+pub(super) struct NotCompared {
+    /// The owners of keys for which there are no credentials.
+    pub(super) skipped: Vec<String>,
+    pub(super) failed: Vec<String>,
+}
+
+/// How the API is reached. The printed commands must reach it in the same way.
+struct ApiTarget<'a> {
+    args: &'a ForecastArgs,
+    facts: &'a DeploymentFacts,
+    bundle: Option<String>,
+}
+
+pub(super) async fn compare(
+    args: &ForecastArgs,
+    access: &Access,
+    facts: &DeploymentFacts,
+    forecasts: &mut Forecasts,
+) -> NotCompared {
+    let environment = AwsEnvironment::of_process();
+    if args.profile.is_none()
+        && args.endpoint.is_empty()
+        && CREDENTIAL_VARIABLES
+            .iter()
+            .all(|it| environment.get(it).is_none())
+    {
+        return NotCompared {
+            skipped: vec!["replicas".into()],
+            failed: Vec::new(),
+        };
+    }
+    let bundle = access.folder().map(|it| it.join("api-ca.pem"));
+    let bundle = bundle.filter(|it| {
+        it.exists() && args.endpoint.is_empty() && environment.get("AWS_CA_BUNDLE").is_none()
+    });
+    let target = ApiTarget {
+        args,
+        facts,
+        bundle: bundle.map(|it| it.display().to_string()),
+    };
+    let endpoints = facts
+        .regions
+        .keys()
+        .map(|it| (Some(it.to_string()), target.url(it.as_str()).to_owned()));
+    let environment = environment.with(target.bundle.iter().map(|it| ("AWS_CA_BUNDLE", it)));
+    let comparer = ReplicaComparer::new(endpoints.collect(), args.profile.clone(), environment);
+
+    let keys = replicated_keys(facts, forecasts);
+    let read = comparer.reader();
+    let reads = stream::iter(&keys).map(async |(key, copies)| (*key, read(copies).await));
+    let mut reads = reads.buffered(CONCURRENT_KEYS).enumerate();
+    let mut errors = BTreeMap::new();
+    let mut readable = BTreeSet::new();
+    while let Some((done, ((account, key), settings))) = reads.next().await {
+        readable.extend(settings.values().any(Result::is_ok).then_some(account));
+        for (lost, forecast) in forecasts
+            .iter_mut()
+            .filter(|it| settings.contains_key(it.0.as_str()))
+        {
+            for gap in ReplicaComparer::gaps(&key.to_string(), lost.as_str(), &settings) {
+                match gap {
+                    Ok((region, gap)) => target.add(forecast, key, [lost.as_str(), &region], &gap),
+                    Err(why) => errors.extend([((account, key), why)]),
+                }
+            }
+        }
+        if (done + 1).is_multiple_of(KEYS_PER_PROGRESS_LINE) {
+            kms_os::say_err!("Compared {} of {} keys.", done + 1, keys.len());
+        }
+    }
+    // No credential can read the key policies of two accounts.
+    let foreign = errors.extract_if(.., |(account, _), _| {
+        !readable.is_empty() && !readable.contains(account)
+    });
+    let skipped =
+        BTreeSet::from_iter(foreign.map(|((account, _), _)| format!("account {account}")));
+    let example = errors.first_key_value().map(|((_, key), why)| {
+        format!(
+            "the aliases and permissions of {} keys, such as {key}: {why}",
+            errors.len()
+        )
+    });
+    NotCompared {
+        skipped: Vec::from_iter(skipped),
+        failed: Vec::from_iter(example),
+    }
+}
+
+/// Returns the usable copies of the keys to which clients could fail over.
+fn replicated_keys(
+    facts: &DeploymentFacts,
+    forecasts: &Forecasts,
+) -> BTreeMap<(AccountId, KeyId), Vec<KeyArn>> {
+    let mut keys: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (region, own) in facts
+        .regions
+        .iter()
+        .filter(|it| !facts.unchecked.contains_key(it.0))
+    {
+        for (&key, copy) in own
+            .keys
+            .iter()
+            .filter(|it| it.1.condition == KeyCondition::Usable)
+        {
+            keys.entry((copy.account, key)).or_default().push(KeyArn {
+                region: region.clone(),
+                account: copy.account,
+                key,
+            });
+        }
+    }
+    keys.retain(|_, copies| {
+        copies.len() > 1 && copies.iter().any(|it| forecasts.contains_key(&it.region))
+    });
+    keys
+}
+
+impl ApiTarget<'_> {
+    fn url(&self, region: &str) -> &str {
+        let named = self
+            .args
+            .endpoint
+            .iter()
+            .filter(|it| it.0.iter().all(|it| it.eq_ignore_ascii_case(region)));
+        let named = named.max_by_key(|it| it.0.is_some()).map(|it| &it.1);
+        let own = self.facts.regions.iter().find(|it| it.0.as_str() == region);
+        named.or(own.map(|it| &it.1.api_url)).map_or("", |it| it)
+    }
+
+    fn add(&self, forecast: &mut Forecast, key: KeyId, [from, to]: [&str; 2], gap: &AccessGap) {
+        let (kind, what) = match gap {
+            AccessGap::Alias(name) => (Risk::AccessDiffers, name.as_str()),
+            AccessGap::AliasTarget(name) => (
+                Risk::AccessDiffers,
+                &*format!("{name}, which points to another key"),
+            ),
+            AccessGap::Grant => (Risk::AccessDiffers, "a grant"),
+            AccessGap::Permission => (Risk::AccessDiffers, "permissions of the key policy"),
+            AccessGap::Tag => (Risk::TagsDiffer, "the same tags, which policies may test"),
+        };
+        let mut words = Vec::from_iter(
+            self.bundle
+                .iter()
+                .map(|it| format!("AWS_CA_BUNDLE={}", quote(it))),
+        );
+        words.push(format!("meridian key sync KEY --from {from} --to {to}"));
+        words.extend(
+            matches!(gap, AccessGap::AliasTarget(_) | AccessGap::Tag).then(|| "--prune".into()),
+        );
+        words.extend([from, to].map(|it| format!("--endpoint {it}={}", quote(self.url(it)))));
+        words.extend(
+            self.args
+                .profile
+                .iter()
+                .map(|it| format!("--profile {}", quote(it))),
+        );
+        forecast.add(
+            kind,
+            format!("the replica in {to} lacks {what}"),
+            words.join(" "),
+            Some(key),
+        );
+    }
+}

@@ -1,0 +1,260 @@
+//! `meridian secrets`, and the same list at the end of `kit replace` and `region rekey`.
+
+use clap::Args;
+use kms_admin::{
+    access::Access,
+    admin_messages::{ExposuresRequest, NodeStatus},
+};
+use kms_os::{say, say_err, table::escape_text};
+use kms_risk::secrets::{INVENTORY, SecretEntry, SecretKind, StolenFile, is_named};
+use kms_state::Level;
+use kms_types::Region;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{root_key::leader_status, serving, target::Target};
+use crate::failure::Failure;
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  meridian secrets
+  meridian secrets --acknowledge old-data --acknowledge sessions
+
+`kit replace --stolen` and `region rekey --stolen` report a theft. This command then exits with 1
+until each secret is replaced or acknowledged.";
+
+#[derive(Debug, Args)]
+pub(crate) struct SecretsArgs {
+    /// End the alarm about a kind of secret, or one id, that you have dealt with or accept. May be
+    /// repeated.
+    #[arg(long, value_name = "NAME")]
+    acknowledge: Vec<String>,
+    /// Report the theft of the recovery kit. All present secrets that it exposes count as stolen.
+    #[arg(long, conflicts_with_all = ["acknowledge", "stolen_node"])]
+    stolen_kit: bool,
+    /// Like --stolen-kit, for a node of this Region.
+    #[arg(long, value_name = "REGION", conflicts_with = "acknowledge")]
+    stolen_node: Option<Region>,
+    #[command(flatten)]
+    access: Target,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Exposed secrets that are not known to be replaced.
+#[derive(Default)]
+pub(crate) struct Exposures {
+    /// The Regions that report each, by its name.
+    found: BTreeMap<String, BTreeSet<Region>>,
+    unchecked: BTreeSet<String>,
+    /// Whether nobody has reported a theft.
+    is_assumed: bool,
+}
+
+/// A stolen kit, or a stolen node of a Region.
+#[derive(Clone, Copy)]
+pub(crate) enum Theft<'a> {
+    Kit,
+    Node(&'a Region),
+    Witness(&'a Region),
+}
+
+pub(crate) async fn run(args: SecretsArgs) -> Result<(), Failure> {
+    let access = args.access.open()?;
+    let theft = match &args.stolen_node {
+        Some(region) => Some(Theft::of_node(
+            region,
+            &leader_status(&access, Some(region)).await?,
+        )),
+        None => args.stolen_kit.then_some(Theft::Kit),
+    };
+    let mut exposures = Exposures::query(&access, |region| {
+        theft.map(|it| it.request(region, true)).unwrap_or_default()
+    })
+    .await;
+    let is_known = |pattern: &&String| {
+        SecretEntry::parse(pattern).is_some_and(|it| it.1.is_empty())
+            || exposures.found.keys().any(|it| is_named(pattern, it))
+    };
+    if let Some(unknown) = args.acknowledge.iter().find(|it| !is_known(it)) {
+        return Err(Failure::Description(format!(
+            "no exposed secret is named `{}`; `meridian secrets` lists them",
+            escape_text(unknown)
+        )));
+    }
+    if !args.acknowledge.is_empty() {
+        let request = ExposuresRequest {
+            acknowledge: args.acknowledge.clone(),
+            ..ExposuresRequest::default()
+        };
+        exposures = Exposures::query(&access, |_| request.clone()).await;
+    }
+    say::answer(args.json, &exposures.as_json(), || exposures.print());
+    let why = match () {
+        () if !exposures.unchecked.is_empty() => "not everything could be checked",
+        () if args.acknowledge.is_empty() && !exposures.is_empty() => "stolen secrets still work",
+        () => return Ok(()),
+    };
+    Err(Failure::Description(why.into()))
+}
+
+impl<'a> Theft<'a> {
+    pub(crate) fn of_node(region: &'a Region, status: &NodeStatus) -> Self {
+        match status.root_keys.is_empty() {
+            true => Self::Witness(region),
+            false => Self::Node(region),
+        }
+    }
+
+    /// Raises the alarm. A failure must not hold up the replacement of the stolen keys.
+    pub(crate) async fn report(self, access: &Access) {
+        let reported = Exposures::query(access, |region| self.request(region, true)).await;
+        for why in reported.unchecked {
+            say_err!(
+                "WARNING: the theft may raise no alarm in {}. `meridian secrets --help` says \
+                how to report it later.",
+                escape_text(&why)
+            );
+        }
+    }
+
+    /// Returns what still works after `kit replace` or `region rekey`.
+    pub(crate) async fn remaining(self, access: &Access, is_stolen: bool) -> Exposures {
+        let recorded = Exposures::recorded(access).await;
+        if !is_stolen && !recorded.is_empty() {
+            return recorded;
+        }
+        let request = |region: &Region| match recorded.found.values().any(|it| it.contains(region))
+        {
+            true => ExposuresRequest::default(),
+            false => self.request(region, false),
+        };
+        Exposures {
+            is_assumed: recorded.is_empty(),
+            ..Exposures::query(access, request).await
+        }
+    }
+
+    fn request(self, region: &Region, record: bool) -> ExposuresRequest {
+        use SecretKind::{AccessKey, Credential, DomainKey, RootKey, SigningKey};
+        let file = match self {
+            Self::Kit => StolenFile::Kit,
+            Self::Node(_) | Self::Witness(_) => StolenFile::Node,
+        };
+        let exposed = file.exposes().filter(|it| match self {
+            Self::Kit => true,
+            // Credentials are shared, and the Region may once have been the identity home.
+            Self::Node(own) if own != region => matches!(it.kind, Credential | AccessKey),
+            Self::Witness(own) if own != region => false,
+            Self::Node(_) | Self::Witness(_) => {
+                record
+                    || !matches!(
+                        it.kind,
+                        SigningKey | RootKey | DomainKey | SecretKind::KeyMaterial
+                    )
+            }
+        });
+        ExposuresRequest {
+            stolen: exposed.map(|it| it.name.to_owned()).collect(),
+            record,
+            acknowledge: Vec::new(),
+        }
+    }
+}
+
+impl Exposures {
+    pub(crate) async fn recorded(access: &Access) -> Self {
+        Self::query(access, |_| ExposuresRequest::default()).await
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.found.is_empty()
+    }
+
+    /// Asks every node, because each has its own configured credentials.
+    async fn query(access: &Access, request: impl Fn(&Region) -> ExposuresRequest) -> Self {
+        let mut all = Self::default();
+        let regions = serving::regions(access).await;
+        let regions = regions.map_err(|error| all.unchecked.insert(format!("any Region: {error}")));
+        for (region, serving) in regions.unwrap_or_default() {
+            if !serving.is_complete {
+                all.unchecked
+                    .insert(format!("{region}: not every node serves"));
+            }
+            let mut request = request(&region);
+            let mut names = Vec::new();
+            for (at, mut node) in serving.nodes.into_iter().enumerate() {
+                // Only recorded exposures differ between nodes.
+                if at > 0 && serving.level < Level::NOTICES {
+                    break;
+                }
+                match node.exposures(request.clone()).await {
+                    Ok(reply) => {
+                        names.extend(reply.names);
+                        request = ExposuresRequest::default();
+                    }
+                    Err(error) => all.unchecked.extend([format!("{region}: {error}")]),
+                }
+            }
+            // Without a response, every kind counts as exposed.
+            for name in names.into_iter().chain(request.stolen) {
+                all.found.entry(name).or_default().insert(region.clone());
+            }
+        }
+        all
+    }
+
+    /// Returns each kind with its ids and Regions, in the order of the inventory.
+    fn by_kind(&self) -> impl Iterator<Item = (&SecretEntry, Vec<&str>, Vec<&str>)> {
+        INVENTORY.iter().filter_map(|entry| {
+            let own = self
+                .found
+                .iter()
+                .filter(|it| it.0.split(':').next() == Some(entry.name));
+            let ids = own.clone().filter_map(|it| Some(it.0.split_once(':')?.1));
+            let regions = BTreeSet::from_iter(own.flat_map(|it| it.1).map(Region::as_str));
+            (!regions.is_empty()).then(|| (entry, ids.collect(), Vec::from_iter(regions)))
+        })
+    }
+
+    pub(crate) fn as_json(&self) -> Value {
+        let exposed = self.by_kind().map(|(entry, ids, regions)| {
+            json!({
+                    "kind": entry.name,
+                    "ids": ids,
+                    "regions": regions,
+                    "replacement": entry.replacement,
+                    "needs_acknowledgement": entry.needs_acknowledgement(),
+            })
+        });
+        json!({ "exposed": Vec::from_iter(exposed), "unchecked": self.unchecked })
+    }
+
+    pub(crate) fn print(&self) {
+        match (self.is_empty(), self.is_assumed) {
+            (false, true) => say!("If it was stolen, these still work, and raise no alarm:"),
+            (false, false) => say!("These stolen secrets still work. Replace them in this order:"),
+            (true, _) if self.unchecked.is_empty() => say!("No reported theft is open."),
+            (true, _) => {}
+        }
+        for (entry, ids, regions) in self.by_kind() {
+            say!(
+                "\n{} ({})\n  Risk: {}.",
+                entry.name,
+                regions.join(", "),
+                entry.allows
+            );
+            ids.iter().for_each(|it| say!("    {}", escape_text(it)));
+            say!("  {}", entry.replacement);
+            if entry.needs_acknowledgement() && !self.is_assumed {
+                say!(
+                    "  Then run `meridian secrets --acknowledge {}`.",
+                    entry.name
+                );
+            }
+        }
+        for why in &self.unchecked {
+            say!("Could not check {}.", escape_text(why));
+        }
+    }
+}

@@ -1,0 +1,85 @@
+"""An eviction is visible until it is undone, and the forecast's commands repair what it finds."""
+
+import urllib.request
+
+import pytest
+
+from harness import prediction, releases, settings
+from harness.cluster import wait_until
+from harness.production import EAST, WEST, WITNESS, Production, outcome
+
+READMIT = ["region", "readmit", WEST]
+PROMOTE = ["region", "promote", "--lost", EAST, "--to", WEST]
+
+
+def evict(site):
+    site.kill(WEST)
+    done = site.run("region", "evict", WEST, "--in", EAST, "--confirm", WEST)
+    site.start(*site.of(WEST))
+    wait_until(lambda: not site.view(WEST)["identity"]["ready"], "the Region learns of its eviction")
+    return done.stdout
+
+
+def metrics(site):
+    with urllib.request.urlopen(f"http://{site.of(EAST)[0].host}:8102/metrics", timeout=10) as page:
+        return page.read().decode()
+
+
+def test_an_evicted_region_is_an_alarm_until_it_is_readmitted(tmp_path):
+    with Production(tmp_path, scheduled_backups=False) as site:
+        key, (name, leaked) = site.create_key(EAST, WEST), site.create_user(EAST)
+        blob = site.encrypt(EAST, key)
+        assert (
+            "were not checked"
+            in site.run(
+                "status", "--if-lost", variables=dict.fromkeys(("AWS_ACCESS_KEY_ID", "AWS_SHARED_CREDENTIALS_FILE"), "")
+            ).stdout
+        )
+        assert "is not evicted" in site.fails(*READMIT, "--keep-out", "--confirm", WEST)
+        assert " ".join(READMIT) in evict(site)
+        regions = site.json("status", check=False)["regions"]
+        assert [regions[it]["health"] for it in (EAST, WEST, WITNESS)] == ["unhealthy", "unhealthy", "healthy"]
+        wait_until(lambda: 'risks{kind="iam_cannot_move"} 1' in metrics(site), "the metric", every_s=0.3)
+        assert f"--confirm {WEST}" in site.fails(*READMIT)
+        site.run(*READMIT, "--keep-out", "--confirm", WEST)
+        site.run("status")
+
+        site.kill(EAST)
+        assert "IAM cannot change" in site.fails(*PROMOTE, "--kit", site.kit)
+        assert "warning: no Region that responds has the identity key" in site.run(*PROMOTE).stderr
+        site.start(*site.of(EAST))
+        site.kms(EAST).create_alias(AliasName="alias/app", TargetKeyId=key)
+
+        def first_finding():
+            return prediction.forecast(site, EAST)["findings"][0]
+
+        for kind in ("iam_cannot_move", "keys_unavailable", "access_differs"):
+            wait_until(lambda kind=kind: first_finding()["kind"] == kind, kind)
+            prediction.apply_fix(site, first_finding()["fix"], *first_finding()["keys"])
+        site.run("status", "--if-lost", variables=site.api_variables())
+        assert "RegionReadmit" in "".join(
+            it.read_text() for it in site.of(EAST)[0].directory.glob("data/audit/**/*.jsonl")
+        )
+
+        site.kill(EAST)
+        assert not site.json(*PROMOTE, "--kit", site.kit)["if_lost"][WITNESS]["majority_remains"]
+        site.kms(WEST).decrypt(KeyId="alias/app", CiphertextBlob=blob)
+        site.client("iam", WEST).delete_access_key(UserName=name, AccessKeyId=leaked[0])
+        assert outcome(site.kms(WEST, leaked).list_keys) == "UnrecognizedClientException"
+
+
+@pytest.mark.full
+def test_a_region_that_33660dee_evicted_is_readmitted(tmp_path):
+    with Production(tmp_path, binary=releases.binary("33660dee")) as site:
+        evict(site)
+        site.binary = settings.BINARY
+        site.kill(EAST)
+        site.start(*site.of(EAST))
+        assert " ".join(READMIT) in site.fails("status")
+        assert "No reported theft" not in site.fails("secrets")
+        assert "needs feature level 7" in site.fails(*READMIT, "--keep-out", "--confirm", WEST)
+        site.run(*READMIT, "--confirm", WEST)
+        assert site.json("status", "--if-lost", check=False)["verdict"] == "unknown"
+        site.kill(EAST)
+        site.run(*PROMOTE, "--kit", site.kit)
+        site.client("iam", WEST).create_user(UserName="after")

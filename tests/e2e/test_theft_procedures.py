@@ -1,0 +1,108 @@
+"""After the procedures of docs/operate/theft.md, nothing that was copied works, or it is listed."""
+
+import contextlib
+import shutil
+
+import pytest
+
+from harness.cluster import wait_until
+from harness.production import EAST, WEST, Production, install, outcome, until
+
+UNVERIFIABLE = {"node-key", "api-certificate", "sessions", "external-credentials", "old-data"}
+
+
+def exposed(site):
+    answer = site.json("secrets", check=False)
+    return answer["unchecked"] or {it["kind"] for it in answer["exposed"]} - UNVERIFIABLE
+
+
+def expect(site, *kinds):
+    with contextlib.suppress(AssertionError):
+        wait_until(lambda: exposed(site) == set(kinds), "the list", timeout_s=30, every_s=0.3)
+    assert exposed(site) == set(kinds)
+
+
+def rekey(site, region, *flags):
+    (files := site.path("files")).mkdir()
+    copies = [shutil.copy(site.of(region)[0].directory / name, files) for name in ("root.key", "signing.key")]
+    command = ["region", "rekey", region, "--files", files, "--confirm", region, *flags]
+    site.fails(*command)
+    for node in site.of(region):
+        for copy in copies:
+            install(files / copy, node.directory)
+    return wait_until(lambda: site.run(*command, check=False).stdout, "the nodes have read their keys", every_s=0.5)
+
+
+def replace_api_authority(site):
+    site.run("cert", "api-authority", *(it.host for it in site.nodes), "--output", new := site.path("api"))
+    for file in new.iterdir():
+        install(file, site.authority)
+    site.kit, site.bundle = site.path("kit"), new / "api-ca.pem"
+    site.run("kit", "create", "--from", site.authority, "--output", site.kit)
+    site.run("kit", "register", "--kit", site.kit)
+    site.clients.clear()
+    for node in site.nodes:
+        site.run("cert", "api", node.host, "--ca-dir", site.authority, "--output", issued := site.path("api"))
+        for name in ("api.key", "api.pem"):
+            install(issued / name, node.directory)
+        until("ok", site.kms(node).list_keys)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("stolen", ["kit", pytest.param("home node", marks=pytest.mark.full)])
+def test_an_alarm_stays_until_no_copied_secret_works(tmp_path, stolen):
+    with Production(tmp_path, {EAST: 1 if stolen == "kit" else 3, WEST: 1}, scheduled_backups=False) as site:
+        key, (name, user), root = site.create_key(EAST, WEST), site.create_user(EAST), site.root_key
+        old_kit, old_root_key = site.kit, shutil.copy(site.of(EAST)[-1].directory / "root.key", tmp_path)
+        site.run("secrets")
+        if stolen == "kit":
+            said = site.replace_authority(flags=["--stolen"])
+            expect(site, "domain-key", "credential", "access-key", "key-material")
+            for region in (EAST, WEST):
+                rekey(site, region)
+        else:
+            site.nodes.pop(2).kill()
+            site.run("node", "remove", 3, "--in", EAST)
+            said = rekey(site, EAST, "--stolen")
+            expect(site, "issuer", "credential", "access-key", "key-material")
+            site.replace_authority()
+        assert root[0] in said and user[0] in said and root[1] not in said
+        assert [outcome(site.kms(WEST, it).list_keys) for it in (root, user)] == ["ok", "ok"], "nobody is cut off"
+
+        site.root_key = (root[0], root[1][::-1])
+        for node in site.of(EAST):
+            expect(site, "credential", "access-key", "key-material")
+            node.config.write_text(node.config.read_text().replace(root[1], site.root_key[1]))
+            node.kill()
+            site.start(node)
+        expect(site, "access-key", "key-material")
+        site.client("iam", EAST).create_access_key(UserName=name)
+        site.client("iam", EAST).delete_access_key(UserName=name, AccessKeyId=user[0])
+        expect(site, "key-material")
+        site.rotate(key, EAST)
+        expect(site)
+        for node in site.nodes:
+            results = [outcome(site.kms(node, it).list_keys) for it in (root, user, site.root_key)]
+            assert results == ["InvalidSignatureException", "UnrecognizedClientException", "ok"]
+
+        assert "stolen secrets still work" in site.fails("status")
+        assert "no exposed secret is named" in site.fails("secrets", "--acknowledge", "everything")
+        site.run("secrets", *(f"--acknowledge={it}" for it in UNVERIFIABLE))
+        site.run("secrets")
+        assert "stolen" not in site.alarms()
+        if stolen == "home node":
+            replace_api_authority(site)
+        site.back_up(EAST)
+        site.run("backup", "verify", site.backups, "--kit", site.kit)
+        site.fails("backup", "verify", site.backups, "--kit", old_kit)
+        site.kill(EAST)
+        disk = ["--from-disk", site.of(EAST)[0].directory / "data", "--config", site.of(EAST)[0].config]
+        assert "cannot unwrap domain key" in site.fails("restore", *disk, "--root-key", old_root_key)
+
+
+def test_a_routine_rekey_lists_the_credentials_and_raises_no_alarm(tmp_path):
+    with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
+        said = rekey(site, EAST)
+        assert site.root_key[0] in said and "key-material" not in said and "signing-key" not in said
+        assert "stolen" not in site.alarms()
+        assert "signing-key" in site.fails("secrets", "--stolen-node", EAST) and "stolen" in site.alarms()

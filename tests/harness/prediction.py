@@ -1,0 +1,87 @@
+"""Checks `status --if-lost` by losing the Region, with a client that knows nothing of the forecast."""
+
+import dataclasses
+import json
+import shlex
+from typing import Any
+
+from harness.cluster import wait_until
+from harness.production import WITNESS, Production, outcome
+
+STOPS_DECRYPTING = ("keys_unavailable", "single_region_keys", "access_differs")
+
+
+@dataclasses.dataclass
+class Failures:
+    decrypt: set[str]
+    promote: set[str]
+    iam: bool
+
+
+def policy(deny_decrypt: bool) -> str:
+    allow = {"Effect": "Allow", "Principal": "*", "Action": "kms:*", "Resource": "*"}
+    return json.dumps({"Statement": [allow, *[allow | {"Effect": "Deny", "Action": "kms:Decrypt"}][:deny_decrypt]]})
+
+
+def forecast(site: Production, lost: str) -> Any:
+    answer = site.json("status", "--if-lost", lost, check=False, variables=site.api_variables())
+    assert answer["access_checked"], answer["unchecked"]
+    return answer["if_lost"][lost]
+
+
+def predicted(found: Any) -> Failures:
+    def keys(*kinds: str) -> set[str]:
+        return {key for it in found["findings"] if it["kind"] in kinds for key in it["keys"]}
+
+    return Failures(keys(*STOPS_DECRYPTING), keys("keys_not_promotable"), not found["identity_homes"])
+
+
+def keys_led_by(site: Production, region: str) -> set[str]:
+    kms = site.kms(region)
+    ids = [it["KeyId"] for it in kms.list_keys(Limit=1000)["Keys"] if it["KeyId"].startswith("mrk-")]
+    shared = {key: kms.describe_key(KeyId=key)["KeyMetadata"]["MultiRegionConfiguration"] for key in ids}
+    return {key for key, it in shared.items() if it["MultiRegionKeyType"] == "PRIMARY"}
+
+
+def lose(site: Production, lost: str, requests: dict[str, dict[str, Any]]) -> Failures:
+    """Kills a Region and follows the manual. `requests` has each key's Decrypt request."""
+
+    def working(region: str) -> set[str]:
+        return {key for key, request in requests.items() if outcome(site.kms(region).decrypt, **request) == "ok"}
+
+    failures = (
+        Failures(set(), set(), True) if lost == WITNESS else Failures(working(lost), keys_led_by(site, lost), True)
+    )
+    site.kill(lost)
+    for region in sorted(set(site.data_regions()) - {lost}):
+        site.run("region", "promote", "--lost", lost, "--to", region, "--kit", site.kit, check=False)
+        failures.decrypt -= working(region)
+        failures.promote -= keys_led_by(site, region)
+        failures.iam &= outcome(site.client("iam", region).create_user, UserName=f"probe-{next(site.names)}") != "ok"
+    return failures
+
+
+def apply_fix(site: Production, fix: str, key: str = "") -> None:
+    """Runs a printed command, with boto3 in place of the AWS CLI."""
+
+    def aws(words: list[str]) -> Any:
+        request = {flag.title().replace("-", ""): it for flag, it in zip(words[3::2], words[4::2], strict=True)}
+        if inner := request.get("Policy"):
+            request["Policy"] = aws(inner[2:].split(" --query ")[0].split())["Policy"]
+        return getattr(site.kms(request.pop("Region")), words[2].replace("-", "_"))(**request)
+
+    words = shlex.split(fix.replace("KEY", key))
+    if words[0] == "meridian":
+        site.run(*words[1:], "--confirm", words[3], variables=site.api_variables())
+    else:
+        aws(words)
+
+
+def wait_for_agreement(site: Production) -> None:
+    def has_agreed() -> bool:
+        views = site.views().values()
+        homes = {it["identity"]["home"] for it in views}
+        is_current = all(it["unsettled_keys"] == 0 and all(peer["lag"] == 0 for peer in it["peers"]) for it in views)
+        return is_current and len(homes) == 1 and None not in homes
+
+    wait_until(has_agreed, "the Regions agree on every primary", every_s=0.5)
