@@ -53,6 +53,7 @@ class Judge:
         self.ciphertexts: dict[str, list[bytes]] = collections.defaultdict(list)
         self.stopped: set[str] = set()
         self.disabled: set[tuple[str, str]] = set()
+        self.denied: set[tuple[str, str]] = set()
         self.access_keys: list[AccessKey] = []
         self.deleted_access_keys: list[AccessKey] = []
         self.former_operators: list[pathlib.Path] = []
@@ -84,10 +85,11 @@ class Judge:
         decrypt = self.site.kms(node).decrypt
         for key, regions in self.members.items():
             for blob in self.ciphertexts[key] if node.region in regions else []:
-                if key in self.stopped or (node.region, key) in self.disabled:
+                is_denied = (node.region, key) in self.denied
+                if is_denied or key in self.stopped or (node.region, key) in self.disabled:
                     # A denial holds at once. Service may take a moment to return.
                     assert outcome(decrypt, CiphertextBlob=blob) != "ok", f"{key} works again in {node.region}"
-                    until("DisabledException", decrypt, CiphertextBlob=blob)
+                    until("AccessDeniedException" if is_denied else "DisabledException", decrypt, CiphertextBlob=blob)
                     self.checked["denied"] += 1
                 else:
                     until("ok", decrypt, CiphertextBlob=blob)
@@ -102,6 +104,8 @@ class Judge:
 
 class Operator:
     """Each job establishes its own precondition, so that any job can follow any other."""
+
+    is_fallible = False
 
     def __init__(self, site: Production, draw: random.Random) -> None:
         self.site, self.draw, self.judge = site, draw, Judge(site)
@@ -259,7 +263,9 @@ class Operator:
         placed = [self.draw.choice([region, site.placed(region), site.placed(region)]) for region in regions]
         print("  recovers", *placed, *flags)
         for lost in site.recover(*placed, flags=flags)["lost"]:
-            assert all(it["kind"] == "changed" for it in lost["findings"]), lost
+            # A plan also names what an earlier job has left behind, and the replicas' policies.
+            own = [it for it in lost["findings"] if "history" not in it and "stricter policy" not in it["detail"]]
+            assert all(it["kind"] == "changed" for it in (own if self.is_fallible else lost["findings"])), lost
             assert lost["is_witness"] or lost["authenticity"] in ("signed", "direct"), lost
             key = last.get(region := lost["region"], "")
             if key and site.kms(region).describe_key(KeyId=key)["KeyMetadata"]["Enabled"]:
