@@ -174,26 +174,24 @@ def test_a_grant_is_not_revoked_if_its_replacement_fails(cluster, env, key):
     assert kinds(env, key) == ["state", "missing_grant", "extra_grant"]
 
 
-@pytest.mark.parametrize(
-    ("name", "values"), [("aws:RequestedRegion", (HOME, OTHER)), ("kms:MultiRegionKeyType", ("PRIMARY", "REPLICA"))]
-)
-def test_policies_are_compared_by_their_decisions_in_their_own_regions(cluster, env, key, name, values):
+def test_policies_are_compared_by_their_decisions_in_their_own_regions(cluster, env, key):
     def allow(region, value, *actions):
-        use = {**ADMIN, "Action": actions, "Condition": {"StringEquals": {name: value}}}
+        use = {**ADMIN, "Action": actions, "Condition": {"StringEquals": {"aws:RequestedRegion": value}}}
         manage = {**ADMIN, "Action": ["kms:Describe*", "kms:Get*", "kms:List*", "kms:Put*"]}
         gateway(cluster, region).put_key_policy(KeyId=key, Policy=identities.document([manage, use]))
 
-    allow(HOME, values[0], "kms:Encrypt")
-    allow(OTHER, values[1], "kms:Encrypt")
+    allow(HOME, HOME, "kms:Encrypt")
+    allow(OTHER, OTHER, "kms:Encrypt")
     assert f"{OTHER}: same" in run(env, "diff", key)
     assert sync(env, key)["changes"] == []
-    allow(HOME, values[0], "kms:Encrypt", "kms:Decrypt")
+    allow(HOME, HOME, "kms:Encrypt", "kms:Decrypt")
     assert "lock callers out" in sync(env, key, code=1)["skipped"][0]["reason"]
-    allow(OTHER, values[1], "kms:*")
+    allow(OTHER, OTHER, "kms:*")
     assert sync(env, key)["changes"][0]["access"]["widens"] == "no"
     gateway(cluster, OTHER).encrypt(KeyId=key, Plaintext=b"a")
-    allow(OTHER, values[0], "kms:Encrypt", "kms:Decrypt")
+    allow(OTHER, HOME, "kms:Encrypt", "kms:Decrypt")
     assert kinds(env, key) == ["policy"]
+    assert "treats the Regions differently" in sync(env, key, code=1)["skipped"][0]["reason"]
 
 
 def test_sync_does_not_lock_the_caller_out(cluster, env, key):

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fmt};
 
 use crate::{
     difference::Difference,
-    policy::{as_list, is_at_most, uncovered},
+    policy::{as_list, is_at_most, scope::effective_policy, uncovered},
     probes::newly_allowed,
     settings::RegionalKey,
     substitution::translate_policy,
@@ -87,6 +87,8 @@ pub fn access_beyond(arn: &str, own: (&str, &str), other: (&str, &str)) -> Optio
     let (Ok(actual), Ok(theirs)) = (own.0.parse::<Value>(), other.0.parse::<Value>()) else {
         return unknown();
     };
+    let actual = effective_policy(&actual, own.1);
+    let theirs = effective_policy(&theirs, other.1);
     let is_same = uncovered((&actual, own.1), (&theirs, other.1)).is_empty()
         && uncovered((&theirs, other.1), (&actual, own.1)).is_empty();
     let expected = translate_policy(&theirs, other.1, own.1);

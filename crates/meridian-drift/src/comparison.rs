@@ -15,7 +15,7 @@ use crate::{
 
 /// The reason of an unknown verdict for a Region that was read, and has nothing to sync.
 pub(crate) const UNDECIDABLE: &str =
-    "a pattern or variable in the policy may match in only one of the Regions";
+    "a pattern, variable or key type in the policy may match in only one of the Regions";
 
 /// How the Regions of a key differ from one of them.
 #[derive(Serialize)]

@@ -9,7 +9,7 @@ use crate::{
     grant_copy::{OriginalGrant, OriginalGrants},
     policy::{
         elements,
-        scope::{ScopedStatement, effective_policy, policy_for},
+        scope::{ScopedStatement, effective_policy, policy_for, unmet_restrictions},
         uncovered,
     },
     settings::{Grant, KeySettings, RegionalKey},
@@ -118,7 +118,7 @@ pub(crate) fn region_dependent_statements(
 pub(crate) fn is_undecidable(source: &KeySettings, target: &KeySettings) -> bool {
     let mut active = [source, target]
         .into_iter()
-        .flat_map(|it| elements(&effective_policy(it)));
+        .flat_map(|it| elements(&effective_policy(&it.policy, &it.key.region)));
     active.any(|it| may_tell_apart(&it, [&source.key.region, &target.key.region]))
 }
 
@@ -243,9 +243,12 @@ fn is_matched(
 fn key_policy(source: &KeySettings, target: &KeySettings) -> Option<Difference> {
     let from = &source.key.region;
     let to = &target.key.region;
-    let [theirs, own] = [source, target].map(effective_policy);
-    let missing = uncovered((&theirs, from), (&own, to));
-    let extra = uncovered((&own, to), (&theirs, from));
+    let [theirs, own] = [source, target].map(|it| effective_policy(&it.policy, &it.key.region));
+    let mut missing = uncovered((&theirs, from), (&own, to));
+    let mut extra = uncovered((&own, to), (&theirs, from));
+    if missing.is_empty() && extra.is_empty() {
+        (missing, extra) = unmet_restrictions(source, target);
+    }
     if missing.is_empty() && extra.is_empty() {
         return None;
     }

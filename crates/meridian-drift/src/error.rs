@@ -21,7 +21,7 @@ pub enum Error {
     Unchecked,
     #[error("a grant that should be withdrawn still works; see the skipped differences")]
     GrantLeft,
-    #[error("a policy cannot be copied safely; change it with `aws kms put-key-policy`")]
+    #[error("the policies still decide differently; change one with `aws kms put-key-policy`")]
     PolicyLeft,
     #[error("the key changed after the plan was shown, so nothing was applied; try again")]
     PlanOutdated,

@@ -18,6 +18,7 @@ const ORIGINAL_REVOKED: &str =
     "its original is revoked; sync from the original's Region to withdraw it";
 const MAY_LOCK_OUT: &str =
     "the policy depends on its Region, so a copy may lock callers out or lift a Deny";
+const UNEQUAL_BY_ITSELF: &str = "the policy itself treats the Regions differently";
 const NOT_REPLACED: &str = "a grant that may replace this one is skipped";
 const ORIGINAL_UNKNOWN: &str = "could not check whether its original is revoked";
 
@@ -154,9 +155,11 @@ impl SyncPlan {
             .any(|it| [ORIGINAL_REVOKED, NOT_REPLACED].contains(&it.reason))
     }
 
-    /// Returns whether a policy stays because it cannot be copied safely.
-    pub(crate) fn leaves_policy(&self) -> bool {
-        self.skipped.iter().any(|it| it.reason == MAY_LOCK_OUT)
+    /// Returns whether a policy stays different, because a copy is unsafe or would not help.
+    pub fn leaves_policy(&self) -> bool {
+        self.skipped
+            .iter()
+            .any(|it| [MAY_LOCK_OUT, UNEQUAL_BY_ITSELF].contains(&it.reason))
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -275,7 +278,7 @@ fn request(
         } if uncovered((expected, &key.region), (actual, &key.region)).is_empty()
             && uncovered((actual, &key.region), (expected, &key.region)).is_empty() =>
         {
-            return Err("the policy itself treats the Regions differently");
+            return Err(UNEQUAL_BY_ITSELF);
         }
         Policy {
             may_lock_out: true, ..

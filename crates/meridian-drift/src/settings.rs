@@ -42,8 +42,6 @@ pub type SettingsByRegion = BTreeMap<String, Result<KeySettings, String>>;
 pub struct KeySettings {
     pub(crate) key: RegionalKey,
     pub(crate) state: String,
-    /// `PRIMARY` or `REPLICA`.
-    pub(crate) key_type: Option<String>,
     pub(crate) policy: Value,
     pub(crate) tags: BTreeMap<String, String>,
     pub(crate) grants: Vec<Grant>,
@@ -133,9 +131,6 @@ impl<'a> SettingsReader<'a> {
         Ok(KeySettings {
             key: key.clone(),
             state: metadata.key_state,
-            key_type: metadata
-                .multi_region_configuration
-                .and_then(|it| it.multi_region_key_type),
             policy: serde_json::from_str(&policy.policy)
                 .map_err(|error| format!("the key policy is not valid JSON: {error}"))?,
             tags: tags
@@ -208,7 +203,6 @@ struct KeyMetadata {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct MultiRegionConfiguration {
-    multi_region_key_type: Option<String>,
     primary_key: RegionalKey,
     #[serde(default)]
     replica_keys: Vec<RegionalKey>,

@@ -11,7 +11,7 @@
 mod generate;
 mod judge;
 
-use meridian_drift::{KeyComparison, PlanOptions, SettingsByRegion, SyncPlan};
+use meridian_drift::{KeyComparison, PlanOptions, SettingsByRegion, SyncPlan, access_beyond};
 use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
 use serde_json::{Value, json};
 use std::{cell::RefCell, collections::BTreeMap};
@@ -94,7 +94,15 @@ fn a_condition_on_the_region_neither_locks_out_nor_is_translated_to_widen() {
         for request in all_requests() {
             let [source, old, new, copied] =
                 [&before[0], &before[1], &after[1], &copy].map(|it| it.allows(&request));
-            assert!(new || !(source && old), "{request:?} is locked out");
+            let is_named = copy.statements.iter().any(|it| {
+                it["Effect"] == "Deny"
+                    && it.to_string().contains(REGIONS[1])
+                    && copy.applies(it, &request)
+            });
+            assert!(
+                new || is_named || !(source && old),
+                "{request:?} is locked out"
+            );
             assert!(!new || old || copied, "{request:?} is let in");
         }
         count(match &after[1] {
@@ -135,6 +143,67 @@ fn policies_that_require_their_own_region_are_the_same_and_can_be_tightened() {
 }
 
 #[test]
+fn a_condition_on_the_key_type_is_never_the_same() {
+    let [primary, replica] = ["PRIMARY", "REPLICA"]
+        .map(|it| conditional("StringEquals", "kms:MultiRegionKeyType", json!(it)));
+    assert!(!is_same(&pair(&[&primary], &[&replica]), 0, 1));
+    assert!(!is_same(&pair(&[&primary], &[&primary]), 0, 1));
+    let mut leftover = pair(&[], &[&primary]);
+    sync(&mut leftover, 0, DEFAULT);
+    assert!(leftover[1].statements.is_empty());
+}
+
+#[test]
+fn a_deny_that_names_the_target_is_pushed() {
+    let [old, new, home] = [&[2][..], &[1, 2], &[0]].map(|it| in_regions("Deny", it));
+    let edit = in_regions("Allow", &[0, 1]);
+    for mut replicas in [
+        pair(&[&new], &[]),
+        pair(&[&new], &[&old]),
+        pair(&[&new, &edit], &[&old]),
+        pair(&[&home, &new], &[&home]),
+    ] {
+        sync(&mut replicas, 0, DEFAULT);
+        assert_eq!(replicas[1].statements, replicas[0].statements);
+    }
+}
+
+#[test]
+fn a_sync_fails_if_it_leaves_a_restriction_or_a_difference() {
+    let [home, both] = [&[0][..], &[0, 1]].map(|it| in_regions("Allow", it));
+    let mut always = home.clone();
+    always.as_object_mut().unwrap().remove("Condition");
+    let mut narrow = home.clone();
+    narrow["Action"] = "kms:Encrypt".into();
+    let mut elsewhere = conditional("StringNotEquals", "aws:RequestedRegion", json!(REGIONS[0]));
+    elsewhere["Effect"] = "Deny".into();
+    for replicas in [
+        pair(&[&home], &[&home]),
+        pair(&[&home], &[&both]),
+        pair(&[&narrow], &[&always]),
+        pair(&[&elsewhere], &[]),
+    ] {
+        let plan = SyncPlan::new(compare(&replicas, 0), DEFAULT);
+        assert!(plan.leaves_policy(), "{replicas:?}");
+    }
+}
+
+#[test]
+fn access_beyond_evaluates_each_policy_in_its_own_region() {
+    let beyond = |own, other| {
+        let [own, other] =
+            [own, other].map(|it| json!({"Statement": [in_regions("Allow", &[it])]}).to_string());
+        access_beyond(
+            &KEY.replace('@', REGIONS[0]),
+            (&own, REGIONS[0]),
+            (&other, REGIONS[1]),
+        )
+    };
+    assert_eq!([beyond(0, 1), beyond(1, 1)], [None, None]);
+    assert!(beyond(0, 0).is_some());
+}
+
+#[test]
 fn a_pattern_is_unknown_only_if_it_may_tell_the_regions_apart() {
     for (regions, verdicts) in [
         (&["*"][..], ["same", "same"]),
@@ -168,6 +237,12 @@ fn the_verdict_of_diff_does_not_depend_on_the_reference_region() {
         |(mut replicas, is_synced), count| {
             if is_synced {
                 sync(&mut replicas, 0, DEFAULT);
+            }
+            // A restriction that is aimed at another Region shows only from the Region that has it.
+            for replica in &mut replicas {
+                replica
+                    .statements
+                    .retain(|it| !it.to_string().contains("aws:RequestedRegion"));
             }
             assert_eq!(is_same(&replicas, 0, 1), is_same(&replicas, 1, 0));
             let all = || 0..replicas.len();
@@ -358,6 +433,20 @@ fn conditional(operator: &str, key: &str, values: Value) -> Value {
     it
 }
 
+fn in_regions(effect: &str, regions: &[usize]) -> Value {
+    let regions = regions.iter().map(|it| REGIONS[*it]).collect();
+    let mut statement = conditional("StringEquals", "aws:RequestedRegion", regions);
+    statement["Effect"] = effect.into();
+    statement
+}
+
+fn pair(source: &[&Value], target: &[&Value]) -> [Replica; 2] {
+    let [mut first, mut second, _] = empty_replicas();
+    first.statements.extend(source.iter().copied().cloned());
+    second.statements.extend(target.iter().copied().cloned());
+    [first, second]
+}
+
 fn empty_replicas() -> [Replica; 3] {
     REGIONS.map(|region| Replica {
         region,
@@ -372,7 +461,6 @@ fn settings(replicas: &[Replica]) -> SettingsByRegion {
         let settings = json!({
             "key": {"Arn": KEY.replace('@', replica.region), "Region": replica.region},
             "state": "Enabled",
-            "key_type": replica.key_type(),
             "policy": {"Version": "2012-10-17", "Statement": replica.statements},
             "tags": BTreeMap::from_iter(replica.tag.iter().map(|value| ("table", value))),
             "grants": replica.grants,
