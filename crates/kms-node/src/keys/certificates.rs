@@ -208,8 +208,42 @@ impl Certificates {
     }
 
     fn renew(&self) -> Result<Renewed, RenewalError> {
-        let renewed = renew_own(&self.region, &self.files, &self.data_dir, self.clock.now());
+        let reloaded = self.reload();
+        if reloaded.is_err() {
+            self.renew_presented();
+        }
         self.read_ends();
+        reloaded
+    }
+
+    /// Renews the certificate that stays in use while the files are refused. If that fails, its end
+    /// is announced.
+    fn renew_presented(&self) -> Option<Renewed> {
+        let now = self.clock.now();
+        end_of_certificate(self.presented().as_bytes())
+            .filter(|end| *end <= now.plus_days(ANNOUNCED_DAYS))?;
+        let issuer = RegionIssuer::load(&self.region, self.files.issuer.as_ref()?).ok()?;
+        let root = self
+            .trust_root
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let own = self.tls.now();
+        let (authorities, certificate, key) = own.to_pem();
+        let working = Issued {
+            certificate_pem: certificate.to_owned(),
+            key_pem: key.to_owned(),
+        };
+        let renewed = issuer.renew(&working, now).ok()??.certificate_pem;
+        let [old, new] = [certificate, &renewed].map(|it| CertificateTrust::of(it, authorities));
+        if new != old && new != CertificateTrust::Trusted {
+            return None;
+        }
+        let renewed = TlsIdentity::from_pem(authorities, &renewed, key).ok()?;
+        self.install(&renewed, root.as_ref()).ok()
+    }
+
+    fn reload(&self) -> Result<Renewed, RenewalError> {
+        let renewed = renew_own(&self.region, &self.files, &self.data_dir, self.clock.now());
         let loaded = load_identity(&self.files, &self.data_dir)?;
         let root = self
             .trust_root
@@ -294,10 +328,11 @@ impl Certificates {
         };
         let api = self.api.iter().map(|file| end(Purpose::Api, file));
         let own = [
-            end(
-                Purpose::Node,
-                &current_certificate(&self.files, &self.data_dir),
-            ),
+            end_of_certificate(self.presented().as_bytes()).map(|at| CertificateEnd {
+                purpose: Purpose::Node,
+                at,
+                file: current_certificate(&self.files, &self.data_dir),
+            }),
             end(Purpose::Authority, &self.files.ca),
         ];
         let ends = own.into_iter().chain(api).flatten().collect();
@@ -428,6 +463,7 @@ impl fmt::Display for CertificateEnd {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kms_engine::clock::SystemClock;
     use kms_pki::authority::Authority;
 
     #[test]
@@ -497,6 +533,48 @@ mod tests {
             let refused = renew_own(&region, &files, dir.path(), at(800));
             assert!(matches!(refused, Err(PkiError::OutdatedIssuer(_))));
             assert_eq!(std::fs::read_to_string(&files.cert).unwrap(), working);
+        }
+    }
+
+    #[test]
+    fn the_presented_certificate_is_watched_and_renewed_while_the_file_is_refused() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path();
+        let now = SystemClock.now();
+        let then = Timestamp::from_millis(now.as_millis() - 800 * DAY_MS);
+        let region: Region = "us-east-1".parse().unwrap();
+        let [authority, foreign] = [then, now].map(|at| Authority::generate(at).unwrap());
+        let node = authority.issue_node(&region, 1, then).unwrap();
+        let issuer = authority.issue_issuer(&region, then).unwrap();
+        authority.write(dir).unwrap();
+        issuer.write(dir, "issuer").unwrap();
+        let refused = foreign.renew(&node, now).unwrap();
+        refused.write(dir, "node").unwrap();
+        let ca = authority.certificate_pem();
+        let working = TlsIdentity::from_pem(ca, &node.certificate_pem, &node.key_pem).unwrap();
+        let mut certificates = Certificates {
+            region,
+            tls: working.into(),
+            operators: Arc::new(OperatorOrders::from_pem(ca.as_bytes()).unwrap()),
+            trust_root: Mutex::default(),
+            files: TlsFiles {
+                ca: dir.join("ca.pem"),
+                cert: dir.join("node.pem"),
+                key: dir.join("node.key"),
+                issuer: None,
+            },
+            data_dir: dir.to_owned(),
+            api: None,
+            clock: Arc::new(SystemClock),
+            ends: Mutex::default(),
+            unusable: UnusableFiles::default(),
+            unusable_of_ports: Mutex::default(),
+        };
+        for (issuer, alarms) in [(None, 1), (Some(dir.join("issuer.pem")), 0)] {
+            certificates.files.issuer = issuer;
+            assert!(matches!(certificates.renew(), Err(RenewalError::Untrusted)));
+            assert_eq!(certificates.ending_soon().len(), alarms);
+            assert!(is_trusted(&certificates.presented(), ca));
         }
     }
 }

@@ -15,7 +15,7 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 
 use super::file::SealKitArgs;
-use crate::{failure::Failure, operate::region::recovery_key::read_seed};
+use crate::{cert::trust, failure::Failure, operate::region::recovery_key::read_seed};
 
 /// Flags of `kit create`.
 #[derive(Debug, Args)]
@@ -52,6 +52,9 @@ pub(super) fn run(args: &CreateArgs) -> Result<(), Failure> {
         let inner = from.join("authority");
         let authority = if inner.is_dir() { &inner } else { from };
         kit.authority = Authority::load(authority)?;
+        if let Err(retired) = trust::check_operator_directory(&kit.authority) {
+            kms_os::say_err!("warning: {retired}");
+        }
         has_api_authority = authority.join("api-ca.key").exists();
         if has_api_authority {
             kit.api_authority = HostAuthority::load(authority)?;
@@ -131,4 +134,59 @@ pub(crate) fn add_profile(kit: &mut Kit, path: &Path) -> Result<(), Failure> {
     let profile = Profile::of(path, &config).map_err(Failure::Description)?;
     kit.profiles.insert(config.region, profile);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::FromArgMatches;
+    use kms_admin::deployment::order;
+    use kms_recovery::kit::public;
+    use kms_region::OrderedAction;
+    use kms_state::DeploymentFact;
+    use kms_types::DeploymentId;
+    use std::{env, process::Command};
+
+    /// Runs itself again, to set the environment and read standard error.
+    #[test]
+    fn a_retired_authority_gets_a_warning() {
+        const CHILD: &str = "MERIDIAN_TEST_KIT_CREATE";
+        if env::var_os(CHILD).is_some() {
+            let flags = CreateArgs::augment_args(clap::Command::new("create")).get_matches_from([
+                "create",
+                "--from",
+                "authority",
+                "--output",
+                "new.kit",
+            ]);
+            return run(&CreateArgs::from_arg_matches(&flags).unwrap()).unwrap();
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let kit = Kit::generate(&[]).unwrap();
+        kit.write_authority_dir(&dir.path().join("authority"))
+            .unwrap();
+        let mut root = kit.next_root(&kit, &[]).unwrap();
+        root.retired.push((
+            kit.authority.certificate_pem().to_owned(),
+            kms_os::system::now(),
+        ));
+        let action = OrderedAction::Deployment(DeploymentFact::Trust(Box::new(root)));
+        let order = order(
+            DeploymentId::from_random([1; 16]),
+            &"us-east-1".parse().unwrap(),
+            action,
+        );
+        public::write(dir.path(), &kit.sign(&order)).unwrap();
+        let done = Command::new(env::current_exe().unwrap())
+            .args(["a_retired_authority_gets_a_warning", "--nocapture"])
+            .envs([(CHILD, "1"), ("MERIDIAN_OPERATOR", ".")])
+            .current_dir(&dir)
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&done.stderr);
+        assert!(
+            done.status.success() && said.contains("has been replaced"),
+            "{said}"
+        );
+    }
 }
