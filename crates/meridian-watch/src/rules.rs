@@ -284,4 +284,18 @@ mod tests {
         assert_eq!(rules.len(), 1);
         assert!(rules[0].pattern.matches(&serde_json::json!({"id": 2})));
     }
+
+    #[test]
+    fn built_in_rules_fire_for_operator_events() {
+        let rules = load(None).unwrap().rules;
+        for (name, rule) in [
+            ("RegionReadmit", "region-readmitted"),
+            ("ReportTheft", "theft-reported"),
+            ("AcknowledgeExposure", "exposure-acknowledged"),
+        ] {
+            let event = serde_json::json!({"source": "meridian", "detail": {"eventName": name}});
+            let fired = rules.iter().filter(|it| it.pattern.matches(&event));
+            assert_eq!(Vec::from_iter(fired.map(|it| &it.name)), [rule]);
+        }
+    }
 }
