@@ -103,6 +103,9 @@ pub(crate) fn region_dependent_statements(
     let translated =
         policy_for(source, target).unwrap_or_else(|| translate_policy(&source.policy, from, to));
     let mut found = [elements(&source.policy), elements(&translated)].concat();
+    if key_policy(source, target).is_none() {
+        found.extend(elements(&target.policy));
+    }
     found.retain(|statement| {
         let [there, here] = [source, target].map(|it| ScopedStatement::new(statement, it));
         there.is_active != here.is_active || may_tell_apart(&here.body, [from, to])
