@@ -26,9 +26,9 @@ const READ_LIMIT_BYTES: usize = 2 << 20;
 pub struct LogStore {
     log: SegmentLog,
     history: Arc<HistoryMark>,
-    /// Keeps the directory locked while anybody may write to it.
     /// The furthest end that the log had before a truncation.
     truncated_end: Arc<AtomicU64>,
+    /// Keeps the directory locked while anybody may write to it.
     _lock: DirLock,
 }
 

@@ -47,6 +47,12 @@ impl LogLevels {
         writer
             .spawn(|| QUEUE.write_to(io::stderr()))
             .map_err(Failure::NoThreads)?;
+        let usual = std::panic::take_hook();
+        // The usual hook would block on a stalled output, and leave the node half alive.
+        std::panic::set_hook(Box::new(move |panic| match flush() {
+            true => usual(panic),
+            false => std::process::abort(),
+        }));
         let log = fmt()
             .with_writer(&*QUEUE)
             .with_ansi(false)

@@ -236,7 +236,10 @@ pub async fn run(
     let reload = move || reload(&args, &levels);
     let stop = stop_requested(input_ended, reload)?;
     let ended = run_node(config, disturbances, Box::pin(stop)).await;
-    if !logging::flush() && ended.is_err() {
+    if !logging::flush()
+        && let Err(error) = &ended
+    {
+        tracing::error!("{}", kms_os::error::explain(error));
         // Printing the error would block, and no service manager would restart the node.
         std::process::exit(1);
     }

@@ -24,6 +24,9 @@ use tokio::{
 
 /// The time between probes while they succeed.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// Among more than three voters a follower can hear a leader that has no quorum, so only its probes
+/// show it an outage.
+const LARGE_GROUP_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest pause after a failed probe.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Shorter than a request's deadline, so that a node that is barely ready still serves.
@@ -95,7 +98,13 @@ async fn probe_reads(group: &Group) {
         if result.is_ok() {
             group.probe_results().confirmed_at = Some(Instant::now());
             (kind, pause) = (ProbeKind::Read, RETRY_PAUSE);
-            let _ = timeout(PROBE_INTERVAL, group.probes.due.notified()).await;
+            let voters = group.applied().membership.voter_ids().count();
+            let interval = if voters > 3 {
+                LARGE_GROUP_INTERVAL
+            } else {
+                PROBE_INTERVAL
+            };
+            let _ = timeout(interval, group.probes.due.notified()).await;
         } else {
             group.core.pause(pause).await;
             (kind, pause) = (ProbeKind::ReadAgain, (pause * 2).min(RETRY_INTERVAL));

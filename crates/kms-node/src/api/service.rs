@@ -104,11 +104,13 @@ impl Service {
         if !self.readiness.is_checked() && !Box::pin(self.readiness.until_checked()).await {
             return Err(Error::Unavailable(STARTING));
         }
+        let catch_up = &self.readiness.catch_up;
+        let covered = catch_up.covered();
         // Credentials are looked up in this view as well: one that was taken away before the call
         // began is refused (B1).
         let mut view = self.decider.view().await?;
         // After the view, because the request may have waited there for the quorum to return.
-        if self.readiness.catch_up.start_if_due() {
+        if catch_up.start_if_due() || catch_up.covered() != covered {
             if !Box::pin(self.readiness.until_checked()).await {
                 return Err(Error::Unavailable(CATCHING_UP));
             }

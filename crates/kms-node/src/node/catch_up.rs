@@ -3,7 +3,7 @@
 use futures::{StreamExt, future::join_all};
 use kms_engine::group::Group;
 use kms_transport::TonicRegionLink;
-use kms_types::Region;
+use kms_types::{Incarnation, Region};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, watch},
@@ -34,8 +34,9 @@ impl DenialCatchUp {
         }
     }
 
-    pub(super) fn has_run(&self) -> bool {
-        self.covered.borrow().is_some()
+    /// Changes with each completed catch-up, and is `None` before the first.
+    pub(crate) fn covered(&self) -> Option<u64> {
+        *self.covered.borrow()
     }
 
     /// Starts a catch-up, and returns `true`, if none has been completed since the last outage.
@@ -108,18 +109,10 @@ impl DenialCatchUp {
         let Some(own) = incarnation_towards(&state, peer).filter(|_| !state.is_excluded()) else {
             return;
         };
-        // Attempts that failed during the outage say nothing about the present.
-        link.reset_backoff(peer);
-        let mut replies = link.histories(peer, own, 0);
-        let mut summaries = Vec::new();
-        let mut until = deadline;
-        while let Ok(Some(reply)) = timeout_at(until, replies.next()).await {
-            let Some(summary) = DenialSummary::read_from(&reply) else {
-                tracing::warn!(%peer, "cannot decode a peer's summary of denials");
-                continue;
-            };
-            summaries.push(summary);
-            until = until.min(Instant::now() + OTHER_NODES_TIMEOUT);
+        let mut summaries = query(link, peer, own, deadline).await;
+        // A connection from before the outage may fail at its first use.
+        if summaries.is_empty() {
+            summaries = query(link, peer, own, deadline).await;
         }
         if summaries.is_empty() {
             return tracing::info!(%peer, "cannot check for missed denials: no reply from the peer");
@@ -131,4 +124,25 @@ impl DenialCatchUp {
             tracing::warn!(%peer, "this node serves without some of a peer's IAM or key changes");
         }
     }
+}
+
+async fn query(
+    link: &TonicRegionLink,
+    peer: &Region,
+    own: Incarnation,
+    mut until: Instant,
+) -> Vec<DenialSummary> {
+    // Attempts that failed during the outage say nothing about the present.
+    link.reset_backoff(peer);
+    let mut replies = link.histories(peer, own, 0);
+    let mut summaries = Vec::new();
+    while let Ok(Some(reply)) = timeout_at(until, replies.next()).await {
+        let Some(summary) = DenialSummary::read_from(&reply) else {
+            tracing::warn!(%peer, "cannot decode a peer's summary of denials");
+            continue;
+        };
+        summaries.push(summary);
+        until = until.min(Instant::now() + OTHER_NODES_TIMEOUT);
+    }
+    summaries
 }

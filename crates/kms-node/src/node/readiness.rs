@@ -114,7 +114,7 @@ impl Readiness {
 
     /// Returns `true` once the other Regions have been consulted after the start.
     pub(crate) fn is_checked(&self) -> bool {
-        self.rollback.is_done() && self.catch_up.has_run()
+        self.rollback.is_done() && self.catch_up.covered().is_some()
     }
 
     /// Returns `false` if the rollback check and the catch-up outlast a request's deadline.

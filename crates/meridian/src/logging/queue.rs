@@ -12,10 +12,13 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
 const MAX_QUEUED_BYTES: usize = 1 << 20;
+const ERROR_RESERVE_BYTES: usize = 64 << 10;
 /// Far below an election timeout.
 const LINE_WAIT: Duration = Duration::from_millis(50);
 /// An error may be the only explanation of an exit.
 const ERROR_WAIT: Duration = Duration::from_secs(1);
+/// Behind a backlog, one error in this time waits, so that repeated ones do not stall the node.
+const ERROR_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct LogQueue {
@@ -31,6 +34,8 @@ struct Backlog {
     dropped: u64,
     /// Waits count from here, so that a stall delays the node once and not for every line.
     busy_since: Option<Instant>,
+    /// When an error last waited for the whole limit.
+    error_at: Option<Instant>,
 }
 
 pub(super) struct QueueWriter<'a>(&'a LogQueue, Duration);
@@ -96,17 +101,30 @@ impl Write for QueueWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let Self(queue, limit) = self;
         let mut backlog = queue.backlog();
-        if backlog.bytes < MAX_QUEUED_BYTES {
+        let reserve = if *limit == ERROR_WAIT {
+            ERROR_RESERVE_BYTES
+        } else {
+            0
+        };
+        if backlog.bytes < MAX_QUEUED_BYTES + reserve {
             backlog.bytes += line.len();
             backlog.lines.push_back(line.to_vec());
             queue.filled.notify_one();
         } else {
             backlog.dropped += 1;
         }
-        let busy_for = backlog
+        let mut busy_for = backlog
             .busy_since
             .get_or_insert_with(Instant::now)
             .elapsed();
+        if *limit == ERROR_WAIT
+            && backlog
+                .error_at
+                .is_none_or(|at| at.elapsed() > ERROR_INTERVAL)
+        {
+            backlog.error_at = Some(Instant::now());
+            busy_for = Duration::ZERO;
+        }
         queue.wait(backlog, limit.saturating_sub(busy_for));
         Ok(line.len())
     }
