@@ -8,7 +8,7 @@ import pytest
 from harness.cluster import wait_until
 from harness.production import EAST, WEST, Production, install, outcome, until
 
-UNVERIFIABLE = {"node-key", "api-certificate", "sessions", "external-credentials", "old-data"}
+UNVERIFIABLE = {"node-key", "api-certificate", "thief-changes", "external-credentials", "old-data"}
 
 
 def exposed(site):
@@ -57,30 +57,37 @@ def test_an_alarm_stays_until_no_copied_secret_works(tmp_path, stolen):
         site.run("secrets")
         if stolen == "kit":
             said = site.replace_authority(flags=["--stolen"])
-            expect(site, "domain-key", "credential", "access-key", "key-material")
+            expect(site, "sessions", "domain-key", "credential", "access-key", "key-material")
             for region in (EAST, WEST):
                 rekey(site, region)
         else:
             site.nodes.pop(2).kill()
             site.run("node", "remove", 3, "--in", EAST)
             said = rekey(site, EAST, "--stolen")
-            expect(site, "issuer", "credential", "access-key", "key-material")
+            expect(site, "sessions", "issuer", "credential", "access-key", "key-material")
             site.replace_authority()
         assert root[0] in said and user[0] in said and root[1] not in said
         assert [outcome(site.kms(WEST, it).list_keys) for it in (root, user)] == ["ok", "ok"], "nobody is cut off"
 
+        made = site.client("sts", WEST, user).get_session_token()["Credentials"]
+        session = site.kms(WEST, (made["AccessKeyId"], made["SecretAccessKey"], made["SessionToken"]))
         site.root_key = (root[0], root[1][::-1])
         for node in site.of(EAST):
-            expect(site, "credential", "access-key", "key-material")
+            expect(site, "sessions", "credential", "access-key", "key-material")
             node.config.write_text(node.config.read_text().replace(root[1], site.root_key[1]))
             node.kill()
             site.start(node)
-        expect(site, "access-key", "key-material")
+        expect(site, "sessions", "access-key", "key-material")
         site.client("iam", EAST).create_access_key(UserName=name)
         site.client("iam", EAST).delete_access_key(UserName=name, AccessKeyId=user[0])
-        expect(site, "key-material")
+        expect(site, "sessions", "key-material")
         site.rotate(key, EAST)
+        expect(site, "sessions")
+        assert outcome(session.list_keys) == "ok"
+        for region in (EAST, WEST):
+            rekey(site, region)
         expect(site)
+        assert outcome(session.list_keys) == "UnrecognizedClientException"
         for node in site.nodes:
             results = [outcome(site.kms(node, it).list_keys) for it in (root, user, site.root_key)]
             assert results == ["InvalidSignatureException", "UnrecognizedClientException", "ok"]

@@ -131,10 +131,6 @@ class FallibleOperator(Operator):
                 shared = site.kms(primary).describe_key(KeyId=key)["KeyMetadata"]["MultiRegionConfiguration"]
                 if region in self.judge.members[key] - {it["Region"] for it in shared["ReplicaKeys"]}:
                     site.replicate(key, primary, region)
-                    # ReplicateKey sets the policy.
-                    policy = site.kms(primary).get_key_policy(KeyId=key)["Policy"]
-                    site.kms(region).put_key_policy(KeyId=key, Policy=policy)
-                    (self.judge.denied.add if "Deny" in policy else self.judge.denied.discard)((region, key))
 
     def work_while_down(self) -> None:
         site, home = self.site, self.home()

@@ -222,7 +222,7 @@ class Production:
 
     def client(self, service: str, place: str | Node, access_key: AccessKey | None = None) -> Any:
         node = self.of(place)[0] if isinstance(place, str) else place
-        name, secret = access_key or self.root_key
+        name, secret, *token = access_key or self.root_key
         key = (service, node.host, name, secret)
         if key not in self.clients:
             self.clients[key] = SESSION.client(
@@ -232,6 +232,7 @@ class Production:
                 verify=str(self.bundle),
                 aws_access_key_id=name,
                 aws_secret_access_key=secret,
+                aws_session_token=next(iter(token), None),
                 config=Config(retries={"total_max_attempts": 1}),
             )
         return self.clients[key]

@@ -451,8 +451,16 @@ impl AdminHandler for Admin {
     async fn region_rekey(&self, request: pb::RegionRekeyRequest) -> Reply<pb::ChangeReply> {
         let parameters = json!({ "region": request.region, "verifyingKey": request.verifying_key,
             "confirmation": request.confirmation });
-        self.audited("RegionRekey", parameters, self.rekey_region(&request))
-            .await
+        let before = self.group.applied().state.clone();
+        let reply = self
+            .audited("RegionRekey", parameters, self.rekey_region(&request))
+            .await?;
+        if request.region == self.config.region.as_str()
+            && request.verifying_key != domain_keys::known_signing_key(&before)
+        {
+            self.end_stolen_sessions(before).await?;
+        }
+        Ok(reply)
     }
 
     async fn restrict_key(&self, request: pb::RestrictKeyRequest) -> Reply<pb::RestrictKeyReply> {

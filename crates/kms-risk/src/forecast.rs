@@ -204,7 +204,19 @@ impl<'a> Aftermath<'a> {
             None if self.survivors.is_empty() => {
                 "meridian region prepare NAME --output DIR, then meridian region invite".into()
             }
-            None if voters.len() > 2 => "reconnect the Regions; see meridian region status".into(),
+            None if voters.len() > 2 => {
+                let others = self.facts.regions.iter().filter(|it| it.0 != self.lost);
+                let broken = others.flat_map(|(region, facts)| {
+                    let silent = voters
+                        .keys()
+                        .filter(|it| *it != self.lost && !facts.hears(it));
+                    silent.map(move |peer| format!("; {region} gets no messages from {peer}"))
+                });
+                format!(
+                    "connect the Regions, and check meridian region status{}",
+                    String::from_iter(broken)
+                )
+            }
             None => {
                 "meridian region prepare NAME --witness --output DIR, then meridian region invite"
                     .into()

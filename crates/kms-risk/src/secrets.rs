@@ -28,6 +28,7 @@ pub enum SecretKind {
     KeyMaterial,
     Issuer,
     ApiCertificate,
+    ThiefChanges,
     Sessions,
     External,
     OldData,
@@ -48,7 +49,7 @@ pub struct SecretEntry {
 }
 
 /// All secrets.
-pub const INVENTORY: [SecretEntry; 14] = [
+pub const INVENTORY: [SecretEntry; 15] = [
     SecretEntry {
         kind: SecretKind::Authority,
         name: "authority",
@@ -76,21 +77,21 @@ pub const INVENTORY: [SecretEntry; 14] = [
         name: "signing-key",
         exposed_by: &[Node],
         allows: "Sign as the Region, and issue sessions",
-        replacement: "Run `meridian region rekey`.",
+        replacement: "Run `meridian region rekey REGION --files DIR`.",
     },
     SecretEntry {
         kind: SecretKind::RootKey,
         name: "root-key",
         exposed_by: &[Node],
         allows: "Open the Region's disks",
-        replacement: "Run `meridian region rekey`.",
+        replacement: "Run `meridian region rekey REGION --files DIR`.",
     },
     SecretEntry {
         kind: SecretKind::DomainKey,
         name: "domain-key",
         exposed_by: &[Kit, Node],
         allows: "Unwrap the Region's key material",
-        replacement: "Run `meridian region rekey`.",
+        replacement: "Run `meridian region rekey REGION --files DIR`.",
     },
     SecretEntry {
         kind: SecretKind::Credential,
@@ -132,15 +133,24 @@ pub const INVENTORY: [SecretEntry; 14] = [
         replacement: "Run `meridian cert api-authority`, give clients both authorities, install \
             certificates from `meridian cert api`, and withdraw the old authority. Put \
             the new one into a kit with `meridian kit unpack`, `kit create` and `kit \
-            register`.",
+            register`, \
+            and destroy the earlier kits.",
+    },
+    SecretEntry {
+        kind: SecretKind::ThiefChanges,
+        name: "thief-changes",
+        exposed_by: &[Kit, Node, OperatorDirectory],
+        allows: "Keep the access keys, users, grants and policies that it has made",
+        replacement: "Once the credentials are replaced, review the audit log since the theft, \
+            above all for CreateAccessKey, and undo what you did not do.",
     },
     SecretEntry {
         kind: SecretKind::Sessions,
         name: "sessions",
         exposed_by: &[Kit, Node, OperatorDirectory],
-        allows: "Keep sessions, users, grants and policies made with stolen credentials",
-        replacement: "Once the credentials are replaced, review the audit log. Deny earlier \
-            sessions by `aws:TokenIssueTime`, or rekey every Region.",
+        allows: "Use sessions from stolen credentials",
+        replacement: "Once the credentials and access keys are replaced, rekey every Region again. \
+            An earlier rekey does not count.",
     },
     SecretEntry {
         kind: SecretKind::External,
@@ -182,10 +192,10 @@ impl SecretEntry {
 
     /// Returns `true` if a node cannot see its replacement, so that the operator must report it.
     pub fn needs_acknowledgement(&self) -> bool {
-        use SecretKind::{ApiCertificate, External, NodeKey, OldData, Operator, Sessions};
+        use SecretKind::{ApiCertificate, External, NodeKey, OldData, Operator, ThiefChanges};
         matches!(
             self.kind,
-            Operator | NodeKey | ApiCertificate | Sessions | External | OldData
+            Operator | NodeKey | ApiCertificate | ThiefChanges | External | OldData
         )
     }
 }

@@ -62,15 +62,7 @@ impl ReplicaComparer {
             Err(error) => return vec![Err(error.to_string())],
         };
         let mut gaps = Vec::new();
-        let mut policies = settings
-            .values()
-            .flatten()
-            .map(|it| it.policy.to_string().to_lowercase());
-        if policies.any(|it| it.contains("kms:multiregionkeytype")) {
-            gaps.push(Err(
-                "a promotion changes kms:MultiRegionKeyType, which its policy tests".into(),
-            ));
-        }
+
         for (region, verdict) in comparison.regions {
             match verdict {
                 RegionVerdict::Same => {}

@@ -62,6 +62,24 @@ impl Admin {
         }))
     }
 
+    /// A new signing key ends the Region's sessions. That locks a thief out only if, in the state
+    /// `before` it, no stolen credential could get new ones.
+    pub(super) async fn end_stolen_sessions(&self, before: State) -> Reply<()> {
+        let of_kinds = |kinds: &[SecretKind]| {
+            let mut notices = recorded(&before);
+            notices.retain(|it| {
+                SecretEntry::parse(&it.0).is_some_and(|it| kinds.contains(&it.0.kind))
+            });
+            notices
+        };
+        let sessions = of_kinds(&[SecretKind::Sessions]);
+        let credentials = of_kinds(&[SecretKind::Credential, SecretKind::AccessKey]);
+        if sessions.is_empty() || !self.still_exposed(before, credentials).await?.is_empty() {
+            return Ok(());
+        }
+        self.change_notices(&[], &sessions).await
+    }
+
     pub(super) async fn change_notices(
         &self,
         add: &[NamedNotice],

@@ -82,7 +82,8 @@ impl Admin {
         admitted.map_err(|_| {
             AdminError::Unavailable(format!(
                 "`{region}` does not have the identity key yet. Repeat this when it and a majority \
-                of Regions respond, or cancel it with `meridian region evict`"
+                of Regions respond, when it may also finish by itself. `meridian region evict` \
+                cancels it"
             ))
         })??;
         done(format!(

@@ -85,7 +85,10 @@ impl AccessKeys {
                     .map(|id| notice(id, day, self.fingerprints(state, id, day).concat()))
                     .collect()
             }
-            SecretKind::Sessions | SecretKind::External | SecretKind::OldData => vec![plain("")],
+            SecretKind::ThiefChanges
+            | SecretKind::Sessions
+            | SecretKind::External
+            | SecretKind::OldData => vec![plain("")],
         }
     }
 
@@ -130,6 +133,7 @@ impl AccessKeys {
             SecretKind::Operator
             | SecretKind::NodeKey
             | SecretKind::ApiCertificate
+            | SecretKind::ThiefChanges
             | SecretKind::Sessions
             | SecretKind::External
             | SecretKind::OldData => true,

@@ -66,7 +66,9 @@ pub(super) async fn run(
     let (verdict, result) = match (failing.is_empty(), unchecked.is_empty()) {
         (false, _) => (
             "fails",
-            Err(format!("something fails with the loss of: {failing}")),
+            Err(format!(
+                "something fails with the loss of {failing}; check again after each fix"
+            )),
         ),
         (true, false) => ("unknown", Err("not everything could be checked".into())),
         (true, true) => ("survives", Ok(())),
@@ -137,7 +139,7 @@ impl Outlook {
             for what in &unchecked {
                 say_err!("Could not check {}.", escape_text(what));
             }
-            say_err!("`meridian status --if-lost` has the whole forecast.");
+            say_err!("`meridian status --if-lost` also checks aliases, permissions and backups.");
         });
     }
 }

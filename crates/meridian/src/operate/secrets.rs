@@ -17,7 +17,7 @@ use crate::failure::Failure;
 
 pub(crate) const EXAMPLES: &str = "Examples:
   meridian secrets
-  meridian secrets --acknowledge old-data --acknowledge sessions
+  meridian secrets --acknowledge old-data --acknowledge thief-changes
 
 `kit replace --stolen` and `region rekey --stolen` report a theft. This command then exits with 1
 until each secret is replaced or acknowledged.";
@@ -144,7 +144,9 @@ impl<'a> Theft<'a> {
         let exposed = file.exposes().filter(|it| match self {
             Self::Kit => true,
             // Credentials are shared, and the Region may once have been the identity home.
-            Self::Node(own) if own != region => matches!(it.kind, Credential | AccessKey),
+            Self::Node(own) if own != region => {
+                matches!(it.kind, Credential | AccessKey | SecretKind::Sessions)
+            }
             Self::Witness(own) if own != region => false,
             Self::Node(_) | Self::Witness(_) => {
                 record

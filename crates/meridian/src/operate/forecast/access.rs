@@ -181,6 +181,10 @@ impl ApiTarget<'_> {
                 .iter()
                 .map(|it| format!("--profile {}", quote(it))),
         );
+        words.extend(
+            (*gap == AccessGap::Permission)
+                .then(|| "# if the policy tests its Region, edit it instead".into()),
+        );
         forecast.add(
             kind,
             format!("the replica in {to} lacks {what}"),

@@ -5,6 +5,7 @@ use kms_admin::{
     access::Access,
     admin_messages::{self as messages, cost_request::Command},
     confirm::ConfirmArgs,
+    deployment::DeploymentView,
     operator::PromotedKey,
 };
 use kms_os::{say, say_err};
@@ -135,6 +136,8 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     let mut is_stranded = false;
     let restored = async {
         let Some(kit) = &kit else { return Ok(()) };
+        // After the promotion, which must not wait for the right kit to be found.
+        crate::cert::trust::check_online(&kit.authority, &DeploymentView::of(&mut client).await?)?;
         let promoted = kit.read_region(&mut client).await?;
         let state = promoted.state();
         is_stranded = state
@@ -158,9 +161,14 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     if lost.is_some() {
         let outlook = Outlook::of(access, lost).await;
         outlook.answer(args.how.json, answer, print);
-        is_stranded |= outlook
-            .0
-            .is_ok_and(|it| it.identity_home() == lost && it.identity_holders().next().is_none());
+        if let Some(facts) = outlook.0.ok().filter(|it| it.identity_home() == lost) {
+            match facts.identity_holders().next() {
+                Some(holder) => say_err!(
+                    "warning: the identity home has not moved; {holder} has the identity key."
+                ),
+                None => is_stranded = true,
+            }
+        }
     } else {
         say::answer(args.how.json, &answer, print);
     }
