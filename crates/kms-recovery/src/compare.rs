@@ -112,7 +112,10 @@ pub(crate) fn policy_gain(own: (&State, &Key), other: (&State, &Key)) -> Option<
             state.region().map_or("", |it| it.as_str()),
         )
     });
-    if ours.0 == theirs.0 {
+    // One text can decide differently in two Regions.
+    if ours.0 == theirs.0
+        && (ours.1 == theirs.1 || !ours.0.to_lowercase().contains("aws:requestedregion"))
+    {
         return None;
     }
     let arn = KeyArn {
