@@ -9,6 +9,7 @@ import signal
 import time
 
 import pytest
+from botocore.exceptions import ClientError
 
 from harness.cluster import wait_until
 from harness.judging import require, until_judged
@@ -119,5 +120,23 @@ def test_a_region_obeys_from_its_first_response_after(job, tmp_path_factory):
     def case():
         with Production(tmp_path_factory.mktemp("site"), scheduled_backups=False, settle=False) as site:
             job(site)
+
+    until_judged(case)
+
+
+def test_a_returning_region_does_not_obey_an_operator_who_was_revoked_meanwhile(site):
+    [west] = site.of(WEST)
+
+    def case():
+        operator = site.new_operator()
+        site.kill(WEST)
+        site.run("cert", "revoke", operator / "operator.pem", check=False)
+
+        def command():
+            done = site.run("region", "return", EAST, *site.at(west, operator), check=False)
+            if done.returncode:
+                raise ClientError({"Error": {"Code": "revoked" if "revoked" in done.stderr else ""}}, "command")
+
+        require_refusal(site, WEST, lambda: site.start(west), "revoked", command)
 
     until_judged(case)

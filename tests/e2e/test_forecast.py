@@ -1,5 +1,7 @@
 """An eviction is visible until it is undone, and the forecast's commands repair what it finds."""
 
+import concurrent.futures
+import time
 import urllib.request
 
 import pytest
@@ -83,3 +85,17 @@ def test_a_region_that_33660dee_evicted_is_readmitted(tmp_path):
         site.kill(EAST)
         site.run(*PROMOTE, "--kit", site.kit)
         site.client("iam", WEST).create_user(UserName="after")
+
+
+@pytest.mark.full
+def test_a_forecast_covers_ten_thousand_keys(tmp_path):
+    with Production(tmp_path, scheduled_backups=False) as site, concurrent.futures.ThreadPoolExecutor(8) as pool:
+        create = site.kms(EAST).create_key
+        keys = set(pool.map(lambda n: create(MultiRegion=n % 2 == 0)["KeyMetadata"]["KeyId"], range(10_000)))
+        seconds = []
+        for flags in ([], ["--if-lost"]):
+            began = time.monotonic()
+            answer = site.json("status", *flags, check=False)
+            seconds.append(time.monotonic() - began)
+        print(f"the forecast takes {seconds[1]:.2f} s, {seconds[1] / seconds[0]:.1f} times as long as `status`")
+        assert prediction.predicted(answer["if_lost"][EAST]).decrypt == keys

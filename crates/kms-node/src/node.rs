@@ -4,7 +4,7 @@
 
 mod catch_up;
 mod clone_watch;
-mod denials;
+pub(crate) mod denials;
 mod file_budget;
 pub(crate) mod founding;
 mod mode;

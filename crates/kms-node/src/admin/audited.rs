@@ -7,6 +7,7 @@ use kms_types::Entropy;
 use serde_json::Value;
 
 use super::{Admin, Reply};
+use crate::node::denials::operator_denials;
 
 /// What an answer to an operator says of itself.
 pub(super) trait Answer {
@@ -44,6 +45,7 @@ impl Admin {
         parameters: Value,
         work: impl Future<Output = Reply<T>>,
     ) -> Reply<T> {
+        self.catch_up().await?;
         self.group.refresh_time().await;
         let applied = self.startup_records.apply_orders().await;
         applied.map_err(|error| AdminError::Unavailable(error.to_string()))?;
@@ -59,6 +61,21 @@ impl Admin {
                 .await?;
         }
         reply
+    }
+
+    /// The caller was admitted before the catch-up, which may bring its revocation. Without a
+    /// quorum the wait ends, because a node must still be unlocked then.
+    async fn catch_up(&self) -> Reply<()> {
+        let denials = || operator_denials(&self.group.applied().state);
+        let before = denials();
+        if self.readiness.catch_up.start_if_due()
+            && self.readiness.until_checked().await
+            && denials() != before
+        {
+            let why = "an operator was revoked while this node was away: repeat the command";
+            return Err(AdminError::Unavailable(why.into()));
+        }
+        Ok(())
     }
 
     async fn record(

@@ -5,12 +5,13 @@
 
 use kms_region::stop::MAX_STOP_ORDERS;
 use kms_state::{
-    Level, Restriction, RestrictionStage, State, decode, encode, iam::identity_key_id,
+    DeploymentFact, Level, Restriction, RestrictionStage, State, decode, encode,
+    iam::identity_key_id,
 };
 use kms_transport::region_messages::HistoryReply;
 use kms_types::{Epoch, Incarnation, KeyId, Region};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Records are pulled in the order of their changes, so the newest stand for all of them.
 const NEWEST_RECORDS: usize = 64;
@@ -30,6 +31,8 @@ enum Subject {
     Iam,
     /// Can evict the Region from a multi-Region key.
     Record(KeyId),
+    /// Revocations of operators and retirements of authorities.
+    Operators,
 }
 
 /// Ordered in the same way in every Region.
@@ -39,6 +42,9 @@ impl Subject {
     fn version(self, state: &State) -> Option<Version> {
         Some(match self {
             Self::Directory => (None, state.directory()?.generation),
+            // Such a Region takes no orders, so it has none to wait for.
+            Self::Operators if state.level() < Level::DEPLOYMENT_ORDERS => (None, u64::MAX),
+            Self::Operators => (None, operator_denials(state)),
             Self::Iam => {
                 let position = state.identity().position();
                 (position.epoch.clone(), position.sequence)
@@ -68,6 +74,7 @@ impl DenialSummary {
         if let Some(directory) = directory {
             let orders = state.stop_orders_in_force();
             summary.restrictions = newest(orders.map(|it| it.restriction), MAX_STOP_ORDERS);
+            subjects.extend((operator_denials(state) > 0).then_some(Subject::Operators));
             // A witness serves no requests.
             if directory.is_data(caller) {
                 let is_home = state.identity_home().map(|(home, _)| home) == state.region();
@@ -118,6 +125,18 @@ impl DenialSummary {
         let mut versions = self.versions.iter();
         versions.all(|(subject, listed)| own(*subject).as_ref() >= Some(listed))
     }
+}
+
+/// Counts the revoked operators and retired authorities that Regions exchange.
+pub(crate) fn operator_denials(state: &State) -> u64 {
+    let revoked = state
+        .deployment_orders()
+        .filter_map(|(_, order)| match order.fact {
+            DeploymentFact::Revocation(key) => Some(key),
+            _ => None,
+        });
+    (BTreeSet::from_iter(revoked).len() + state.trust_root().map_or(0, |it| it.retired.len()))
+        as u64
 }
 
 fn newest_records(state: &State) -> impl Iterator<Item = KeyId> {
