@@ -64,7 +64,7 @@ def test_an_evicted_region_is_an_alarm_until_it_is_readmitted(tmp_path):
         )
 
         site.kill(EAST)
-        assert not site.json(*PROMOTE, "--kit", site.kit)["if_lost"][WITNESS]["majority_remains"]
+        assert f"If {WITNESS} is lost next:\n  fails: no majority" in site.run(*PROMOTE, "--kit", site.kit).stderr
         site.kms(WEST).decrypt(KeyId="alias/app", CiphertextBlob=blob)
         site.client("iam", WEST).delete_access_key(UserName=name, AccessKeyId=leaked[0])
         assert outcome(site.kms(WEST, leaked).list_keys) == "UnrecognizedClientException"

@@ -14,7 +14,7 @@ use kms_risk::{
     forecast::{Forecast, Risk, if_lost},
 };
 use kms_types::Region;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
 
 use super::serving;
@@ -98,50 +98,33 @@ pub(super) async fn run(
     result.map_err(Failure::Description)
 }
 
-/// The risks that remain after a change.
-pub(super) struct Outlook(pub(super) Result<DeploymentFacts, String>);
-
-impl Outlook {
-    /// A `lost` Region is not contacted.
-    pub(super) async fn of(access: Access, lost: Option<&Region>) -> Self {
-        let access = lost.into_iter().fold(access, Access::without);
-        Self(
-            match tokio::time::timeout(OUTLOOK_LIMIT, collect(&access, lost)).await {
-                Ok(facts) => facts.map_err(|error| explain(&error)),
-                Err(_) => Err("it takes too long".into()),
-            },
-        )
-    }
-
-    /// Prints a command's result, and adds the forecast to its JSON or to standard error.
-    pub(super) fn answer(&self, as_json: bool, mut answer: Value, print: impl FnOnce()) {
-        let forecasts = self.0.as_ref().map(|it| forecast(it, it.regions.keys()));
-        let unchecked = match &self.0 {
-            Ok(facts) => unchecked(facts).collect(),
-            Err(why) => vec![format!("the next loss: {why}")],
-        };
-        if let Value::Object(fields) = &mut answer {
-            fields.insert("if_lost".into(), json!(forecasts.as_ref().ok()));
-            fields.insert("unchecked".into(), json!(unchecked));
+/// Prints the risks that remain after a change. They go to standard error, because scripts search
+/// the command's output for key ids. A `lost` Region is not contacted.
+pub(super) async fn print_outlook(
+    access: Access,
+    lost: Option<&Region>,
+) -> Option<DeploymentFacts> {
+    let access = lost.into_iter().fold(access, Access::without);
+    let facts = match tokio::time::timeout(OUTLOOK_LIMIT, collect(&access, lost)).await {
+        Ok(facts) => facts.map_err(|error| explain(&error)),
+        Err(_) => Err("it takes too long".into()),
+    };
+    let facts = facts
+        .inspect_err(|why| say_err!("Could not check the next loss: {}.", escape_text(why)))
+        .ok()?;
+    for (lost, forecast) in forecast(&facts, facts.regions.keys()) {
+        let found = forecast
+            .findings
+            .iter()
+            .filter(|it| it.fails && it.kind != Risk::SingleRegionKeys);
+        let lines = String::from_iter(found.map(text::finding));
+        if !lines.is_empty() {
+            say_err!("If {lost} is lost next:{lines}");
         }
-        say::answer(as_json, &answer, || {
-            print();
-            for (lost, forecast) in forecasts.iter().flatten() {
-                let found = forecast
-                    .findings
-                    .iter()
-                    .filter(|it| it.fails && it.kind != Risk::SingleRegionKeys);
-                let lines = String::from_iter(found.map(text::finding));
-                if !lines.is_empty() {
-                    say_err!("If {lost} is lost next:{lines}");
-                }
-            }
-            for what in &unchecked {
-                say_err!("Could not check {}.", escape_text(what));
-            }
-            say_err!("`meridian status --if-lost` also checks aliases, permissions and backups.");
-        });
     }
+    unchecked(&facts).for_each(|what| say_err!("Could not check {}.", escape_text(&what)));
+    say_err!("`meridian status --if-lost` also checks aliases, permissions and backups.");
+    Some(facts)
 }
 
 fn forecast<'a>(facts: &DeploymentFacts, lost: impl Iterator<Item = &'a Region>) -> Forecasts {

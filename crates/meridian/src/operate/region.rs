@@ -20,7 +20,6 @@ pub use promote::{PromoteArgs, PromoteKeyArgs, promote_key};
 
 use clap::{Args, Subcommand};
 use kms_admin::{
-    access::Access,
     admin_messages::{self as messages, cost_request::Command},
     confirm::ConfirmArgs,
 };
@@ -30,7 +29,7 @@ use serde_json::json;
 
 use crate::{
     failure::Failure,
-    operate::{forecast::Outlook, patience::patiently, target::Target},
+    operate::{forecast::print_outlook, patience::patiently, target::Target},
 };
 
 /// Of commands about any number of keys.
@@ -168,24 +167,12 @@ async fn evict(args: &EvictArgs) -> Result<(), Failure> {
     let command = Command::RegionEvict(request.clone());
     request.confirmation = args.confirm.of_command(&mut client, command).await?;
     let reply = patiently(client.region_evict(request), WHY_IT_TAKES_LONG).await?;
-    match args.key {
-        // Scripts repeat this for many keys.
-        Some(_) => print_change(&reply, args.json),
-        None => print_with_outlook(&reply, access, None, args.json).await,
+    print_change(&reply, args.json);
+    // Scripts repeat an eviction from one key many times.
+    if args.key.is_none() {
+        print_outlook(access, None).await;
     }
     Ok(())
-}
-
-async fn print_with_outlook(
-    reply: &messages::ChangeReply,
-    access: Access,
-    lost: Option<&Region>,
-    as_json: bool,
-) {
-    let outlook = Outlook::of(access, lost).await;
-    outlook.answer(as_json, json!({ "summary": reply.summary }), || {
-        say!("{}", reply.summary)
-    });
 }
 
 /// What a change did, as a line or as JSON.

@@ -14,7 +14,10 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
 use super::{prepare::PreparedRegion, print_change};
-use crate::{failure::Failure, operate::target::Target};
+use crate::{
+    failure::Failure,
+    operate::{forecast::print_outlook, target::Target},
+};
 
 pub(super) const INVITE_EXAMPLES: &str = "Examples:
   meridian region prepare ap-south-1 --output ./ap-south-1
@@ -213,7 +216,8 @@ pub(super) async fn remove(args: &RemoveArgs) -> Result<(), Failure> {
     let command = Command::RegionRemove(request.clone());
     request.confirmation = confirm.of_command(&mut leader, command).await?;
     let reply = leader.region_remove(request).await?;
-    super::print_with_outlook(&reply, access, Some(&args.region), args.asked.json).await;
+    print_change(&reply, args.asked.json);
+    print_outlook(access, Some(&args.region)).await;
     Ok(())
 }
 

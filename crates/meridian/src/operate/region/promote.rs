@@ -19,7 +19,8 @@ use crate::{
     failure::Failure,
     kit::file::KitOpenerArgs,
     operate::{
-        forecast::Outlook, patience::patiently, region::recovery_key::read_seed, target::Target,
+        forecast::print_outlook, patience::patiently, region::recovery_key::read_seed,
+        target::Target,
     },
 };
 
@@ -157,20 +158,19 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
         .map(|keys| BTreeMap::from_iter(keys.counts));
     let answer =
         json!({ "keys": keys, "access_keys": reply.access_keys, "keys_elsewhere": elsewhere });
-    let print = || print_keys(&keys, &reply.access_keys);
-    if lost.is_some() {
-        let outlook = Outlook::of(access, lost).await;
-        outlook.answer(args.how.json, answer, print);
-        if let Some(facts) = outlook.0.ok().filter(|it| it.identity_home() == lost) {
-            match facts.identity_holders().next() {
-                Some(holder) => say_err!(
-                    "warning: the identity home has not moved; {holder} has the identity key."
-                ),
-                None => is_stranded = true,
+    say::answer(args.how.json, &answer, || {
+        print_keys(&keys, &reply.access_keys)
+    });
+    if lost.is_some()
+        && let Some(facts) = print_outlook(access, lost).await
+        && facts.identity_home() == lost
+    {
+        match facts.identity_holders().next() {
+            Some(holder) => {
+                say_err!("warning: the identity home has not moved; {holder} has the identity key.")
             }
+            None => is_stranded = true,
         }
-    } else {
-        say::answer(args.how.json, &answer, print);
     }
     if elsewhere.is_none() && args.key.is_none() {
         say_err!(

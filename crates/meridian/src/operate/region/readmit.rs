@@ -8,10 +8,10 @@ use kms_admin::{
 use kms_os::say_err;
 use kms_types::Region;
 
-use super::print_with_outlook;
+use super::print_change;
 use crate::{
     failure::Failure,
-    operate::{patience::patiently, serving, target::Target},
+    operate::{forecast::print_outlook, patience::patiently, serving, target::Target},
 };
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -85,6 +85,7 @@ pub(super) async fn run(args: &ReadmitArgs) -> Result<(), Failure> {
             say_err!("warning: repeat this command later, so that {region} records it: {why}");
         }
     }
-    print_with_outlook(&reply, access, None, args.json).await;
+    print_change(&reply, args.json);
+    print_outlook(access, None).await;
     Ok(())
 }
