@@ -22,6 +22,10 @@ def evict(site):
     return done.stdout
 
 
+def audit_log(site, region):
+    return "".join(it.read_text() for it in site.of(region)[0].directory.glob("data/audit/**/*.jsonl"))
+
+
 def metrics(site):
     with urllib.request.urlopen(f"http://{site.of(EAST)[0].host}:8102/metrics", timeout=10) as page:
         return page.read().decode()
@@ -59,15 +63,23 @@ def test_an_evicted_region_is_an_alarm_until_it_is_readmitted(tmp_path):
             wait_until(lambda kind=kind: first_finding()["kind"] == kind, kind)
             prediction.apply_fix(site, first_finding()["fix"], *first_finding()["keys"])
         site.run("status", "--if-lost", variables=site.api_variables())
-        assert "RegionReadmit" in "".join(
-            it.read_text() for it in site.of(EAST)[0].directory.glob("data/audit/**/*.jsonl")
-        )
+        assert "RegionReadmit" in audit_log(site, EAST)
 
         site.kill(EAST)
         assert f"If {WITNESS} is lost next:\n  fails: no majority" in site.run(*PROMOTE, "--kit", site.kit).stderr
         site.kms(WEST).decrypt(KeyId="alias/app", CiphertextBlob=blob)
         site.client("iam", WEST).delete_access_key(UserName=name, AccessKeyId=leaked[0])
         assert outcome(site.kms(WEST, leaked).list_keys) == "UnrecognizedClientException"
+
+
+def test_a_repeated_promotion_waits_for_the_first(tmp_path):
+    with Production(tmp_path, scheduled_backups=False) as site, concurrent.futures.ThreadPoolExecutor() as pool:
+        site.kill(EAST, WITNESS)
+        attempts = [pool.submit(site.run, *PROMOTE, check=False) for _ in range(2)]
+        wait_until(lambda: "is under way" in audit_log(site, WEST), "one attempt meets the other")
+        site.start(*site.of(WITNESS))
+        results = [it.result() for it in attempts]
+        assert all("is under way" not in it.stdout for it in results) and any(it.returncode == 0 for it in results)
 
 
 @pytest.mark.full

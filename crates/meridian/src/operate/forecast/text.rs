@@ -81,6 +81,6 @@ pub(super) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
 fn rest(count: usize, shown: usize) -> String {
     match count.saturating_sub(shown) {
         0 => String::new(),
-        more => format!("\n    and {more} more, which --json lists"),
+        more => format!("\n    and {more} more in `status --if-lost --json`"),
     }
 }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use kms_admin::{
+    AdminClient, AdminError,
     access::Access,
     admin_messages::{self as messages, cost_request::Command},
     confirm::ConfirmArgs,
@@ -10,9 +11,11 @@ use kms_admin::{
 };
 use kms_os::{say, say_err};
 use kms_recovery::merge::Sources;
+use kms_region::KeyResult;
 use kms_types::{KeyId, Region};
 use serde_json::json;
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use tokio::time::{Instant, sleep};
 
 use super::WHY_IT_TAKES_LONG;
 use crate::{
@@ -26,6 +29,7 @@ use crate::{
 
 /// A line for each key, up to so many.
 const MOST_LINES: usize = 20;
+const EARLIER_COMMAND_LIMIT: Duration = Duration::from_secs(30);
 
 /// Flags of `region promote`.
 #[derive(Debug, Args)]
@@ -133,7 +137,7 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     if let Some(path) = &args.how.recovery_key {
         request.recovery_key = read_seed(path)?.to_vec();
     }
-    let mut reply = patiently(client.region_promote(request), WHY_IT_TAKES_LONG).await?;
+    let mut reply = patiently(promote_in_turn(&mut client, request), WHY_IT_TAKES_LONG).await?;
     let mut is_stranded = false;
     let restored = async {
         let Some(kit) = &kit else { return Ok(()) };
@@ -204,6 +208,30 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
             keys: keys.len(),
         }),
     }
+}
+
+/// The node continues an interrupted command, and refuses its keys to a second one meanwhile.
+async fn promote_in_turn(
+    client: &mut AdminClient,
+    request: messages::RegionPromoteRequest,
+) -> Result<messages::RegionPromoteReply, AdminError> {
+    let began = Instant::now();
+    let in_progress = KeyResult::InProgress.to_string();
+    let mut reply = client.region_promote(request.clone()).await?;
+    while reply.keys.iter().any(|it| it.detail == in_progress)
+        && began.elapsed() < EARLIER_COMMAND_LIMIT
+    {
+        sleep(Duration::from_secs(1)).await;
+        let earlier = std::mem::replace(&mut reply, client.region_promote(request.clone()).await?);
+        // A reply omits the keys that no longer have the lost primary.
+        reply
+            .keys
+            .extend(earlier.keys.into_iter().filter(|it| it.promoted));
+        if reply.access_keys.is_empty() {
+            reply.access_keys = earlier.access_keys;
+        }
+    }
+    Ok(reply)
 }
 
 fn default_candidate(access: &Access, lost: Option<&Region>) -> Option<Region> {
