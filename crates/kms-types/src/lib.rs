@@ -163,3 +163,7 @@ macro_rules! hex_identifier {
     };
 }
 pub(crate) use hex_identifier;
+
+/// Follows `AKIA` or `ASIA` in the access key ids that a local cluster issues. A drop-in thereby
+/// tells them from placeholders, even after they are deleted.
+pub const LOCAL_KEY_MARK: &str = "MRDN";

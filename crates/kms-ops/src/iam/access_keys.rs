@@ -86,7 +86,7 @@ pub(super) fn create(context: &IamContext<'_>, env: &mut Env<'_>) -> Result<Deci
             "Cannot exceed quota for AccessKeysPerUser: {MOST_KEYS}"
         )));
     }
-    let id = ids::draw(Kind::AccessKey, env.entropy);
+    let id = ids::access_key(Kind::AccessKey, env.settings, env.entropy);
     let secret = ids::secret(env.entropy);
     // Elsewhere nothing is written (call.rs), and nobody keeps secrets.
     let sealed = access_secrets::sealed(context.view, env, &id, &secret)?;

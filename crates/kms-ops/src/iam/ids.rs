@@ -1,10 +1,11 @@
 //! Unique ids, access key ids and secrets, from the caller's entropy [IAM:limits].
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use kms_types::Entropy;
+use kms_types::{Entropy, LOCAL_KEY_MARK};
 use zeroize::Zeroizing;
 
 use super::{IamError, call::IamContext};
+use crate::Settings;
 
 const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
@@ -68,6 +69,16 @@ pub(crate) fn draw(kind: Kind, entropy: &mut dyn Entropy) -> String {
         .chars()
         .chain(bytes.iter().take(length).map(letter))
         .collect()
+}
+
+/// Draws the id of an access key, which in a local cluster has [`LOCAL_KEY_MARK`].
+pub(crate) fn access_key(kind: Kind, settings: &Settings, entropy: &mut dyn Entropy) -> String {
+    let mut id = draw(kind, entropy);
+    if settings.is_local {
+        let start = kind.prefix_and_length().0.len();
+        id.replace_range(start..start + LOCAL_KEY_MARK.len(), LOCAL_KEY_MARK);
+    }
+    id
 }
 
 /// A fresh secret access key: 240 random bits as 40 characters.

@@ -371,7 +371,7 @@ pub(super) fn credentials(
     env: &mut Env<'_>,
     session: &Session,
 ) -> Result<Vec<(&'static str, Tree)>, IamError> {
-    let id = ids::draw(Kind::SessionKey, env.entropy);
+    let id = ids::access_key(Kind::SessionKey, env.settings, env.entropy);
     let secret = ids::secret(env.entropy);
     let token = seal_session_token(context.view, env, &id, &secret, session)?;
     let token_bytes = token.len();
