@@ -577,7 +577,7 @@ def test_lambda_needs_the_key_of_its_variables(cloud: Cloud) -> None:
         archive.writestr("app.py", "def run(event, context): return 1")
     environment = {"Variables": {"A": "b"}}
     function = {"Runtime": "python3.12", "Handler": "app.run", "Code": {"ZipFile": code.getvalue()}, **name}
-    function |= {"Role": f"arn:aws:iam::{ACCOUNT}:role/app", "Environment": environment}
+    function |= {"Role": cloud.role({"Service": "lambda.amazonaws.com"}), "Environment": environment}
     for reason, bad in cloud.bad_keys.items():
         error = ("ServiceException", "", 500) if reason == "asymmetric" else ("InvalidParameterValueException", "", 400)
         with fails(*error):

@@ -19,6 +19,7 @@ use crate::{
     kms::{DataKey, Grant},
     protocol::new_uuid,
     settings::{Settings, adopted},
+    xml::Element,
 };
 
 const LATEST: &str = "$LATEST";
@@ -225,28 +226,27 @@ fn own_key(context: &Context, name: &str) -> Result<Option<String>> {
     Ok(load(context, name, LATEST)?.and_then(|it| Some(it.grant?.key_arn)))
 }
 
-/// Creates the execution role in the emulator's IAM too, because moto looks for it there.
+/// Copies the execution role to the emulator, which lacks it after a restart or a reset. If the
+/// cluster has no such role, the emulator decides.
 async fn mirror_role(context: &Context, arn: &str) -> Result<()> {
-    let Some((path, name)) = arn
-        .split_once(":role")
-        .and_then(|(_, it)| it.rsplit_once('/'))
-    else {
+    let Some((_, name)) = arn.rsplit_once('/') else {
         return Ok(());
     };
-    let statement = json!({
-        "Effect": "Allow",
-        "Principal": { "Service": "lambda.amazonaws.com" },
-        "Action": "sts:AssumeRole",
-    });
-    let trust = json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string();
+    let iam = context.for_service("iam");
+    let found = iam
+        .call_as_root("GetRole", &json!({ "RoleName": name }))
+        .await;
+    let Ok(role) = found.split_kms()? else {
+        return Ok(());
+    };
+    let role = Element::parse(&role)?;
+    let trust = percent::decode_lossy(role.find_text("AssumeRolePolicyDocument"));
     let parameters = [
         ("RoleName", name),
-        ("Path", &format!("{path}/")),
+        ("Path", role.find_text("Path")),
         ("AssumeRolePolicyDocument", &trust),
     ];
-    context
-        .for_service("iam")
-        .fetch_xml("CreateRole", &parameters)
+    iam.fetch_xml("CreateRole", &parameters)
         .await
         .optional()
         .map(drop)
