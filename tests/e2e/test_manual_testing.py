@@ -55,6 +55,14 @@ def test_a_local_cluster_is_exposed_resized_reset_and_limited(shell):
     assert errors == [None, None, "LimitExceededException"]
 
 
+@runs("docs/test/emulators.md", blocks=2)
+def test_the_replacement_of_an_emulator_loses_a_region(shell):
+    emulation = shell.paste_in_background("local emulate")
+    shell.wait_for("meridian local emulate --check")
+    assert shell.paste_rest().endswith("hello\n")
+    shell.stop(emulation)
+
+
 @runs("docs/test/control-api.md", "docs/test/faults.md", blocks=4)
 def test_faults_are_injected_and_healed(shell):
     kms = Kms(shell)

@@ -4,6 +4,7 @@ import contextlib
 import hashlib
 import http.client
 import http.server
+import io
 import itertools
 import json
 import pathlib
@@ -13,6 +14,7 @@ import subprocess
 import sys
 import threading
 import urllib.parse
+import zipfile
 from collections.abc import Iterator
 from typing import Any
 
@@ -28,7 +30,7 @@ from harness.drills import require_outcome
 from harness.fixtures import serve
 from harness.judging import until_judged
 from harness.machines import Machines
-from harness.services import ACCOUNT, FAR, HOME, Caller, Cloud, fails, start, unique
+from harness.services import ACCOUNT, FAR, HOME, Caller, Cloud, fails, policy, start, unique
 
 PAGE = settings.ROOT / "docs" / "test" / "services.md"
 SIGNER = SigV4Auth(Credentials("test", "test"), "s3", HOME)
@@ -396,3 +398,39 @@ def test_the_examples_of_the_manual_run(cloud: Cloud, tmp_path: pathlib.Path) ->
     env |= {"PATH": f"{settings.BINARY.parent}:{env['PATH']}", "AWS_MAX_ATTEMPTS": "1"} | proxies(cloud)
     output = subprocess.check_output(["bash", "-euc", script], env=env, cwd=tmp_path, text=True, timeout=280)
     assert "through s3.amazonaws.com" in output and "\n43\n" in output
+
+
+def test_an_applications_own_status_routes_reach_it(cloud: Cloud) -> None:
+    bucket, own_port = unique(), cloud.cluster.region_endpoint(HOME)
+    cloud.root("s3").create_bucket(Bucket=bucket, ObjectOwnership="ObjectWriter")
+    cloud.root("s3").delete_public_access_block(Bucket=bucket)
+    for name in ("metrics", "health", "ready"):
+        cloud.root("s3").put_object(Bucket=bucket, Key=name, Body=b"the application's", ACL="public-read")
+        for endpoint in (cloud.endpoint, own_port):
+            response = urllib3.request("GET", f"{endpoint}/{name}", headers={"Host": f"{bucket}.s3.localhost"})
+            assert response.data == b"the application's"
+    assert b"meridian_" in urllib3.request("GET", f"{own_port}/metrics").data
+
+
+def test_only_a_role_that_exists_is_copied_for_a_function(cloud: Cloud) -> None:
+    trust = {"Effect": "Allow", "Principal": {"Service": "lambda.amazonaws.com"}, "Action": "sts:AssumeRole"}
+    present, absent, code = unique(), unique(), io.BytesIO()
+    # Past the front, so that the emulator lacks it.
+    iam = Caller(cloud.cluster.api(HOME, 1), ACCOUNT)("iam")
+    iam.create_role(RoleName=present, AssumeRolePolicyDocument=policy(trust))
+    with zipfile.ZipFile(code, "w") as archive:
+        archive.writestr("app.py", "")
+    function = {"Runtime": "python3.12", "Handler": "app.run", "Code": {"ZipFile": code.getvalue()}}
+    for name in (present, absent):
+        is_refused = name == absent and cloud.emulator.name == "moto"
+        with fails("InvalidParameterValueException", "role") if is_refused else contextlib.nullcontext():
+            cloud.root("lambda").create_function(
+                FunctionName=name, Role=f"arn:aws:iam::{ACCOUNT}:role/{name}", **function
+            )
+    behind = Caller(cloud.emulator.url, ACCOUNT)("iam")
+    behind.meta.events.register(
+        "before-sign", lambda request, **_: request.headers.add_header("x-moto-account-id", ACCOUNT)
+    )
+    assert behind.get_role(RoleName=present)["Role"]["AssumeRolePolicyDocument"]["Statement"] == [trust]
+    with fails("NoSuchEntity", status=404):
+        behind.get_role(RoleName=absent)

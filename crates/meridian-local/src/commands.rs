@@ -2,6 +2,7 @@
 //! prints. What they do is done by the modules beside this one, which know no command line.
 
 mod clock;
+mod emulate;
 mod env;
 pub mod flags;
 mod heal;
@@ -13,6 +14,7 @@ mod processes;
 mod regions;
 mod seen_calls;
 mod serving;
+mod signals;
 mod snapshot;
 mod status;
 mod status_text;
@@ -32,6 +34,9 @@ pub enum LocalCommand {
     /// Start a cluster, with one gateway port for all Regions.
     #[command(after_help = UP_EXAMPLES)]
     Up(Box<up::UpArgs>),
+    /// Take the place of LocalStack or local-kms, with their ports, variables, seeds and hooks.
+    #[command(after_help = emulate::EXAMPLES)]
+    Emulate(emulate::EmulateArgs),
     /// Print the environment variables that point AWS tools at the cluster.
     #[command(after_help = ENV_EXAMPLES)]
     Env(env::EnvArgs),
@@ -122,6 +127,7 @@ pub fn run(command: LocalCommand) -> BoxFuture<'static, Result<(), Error>> {
 async fn dispatch(command: &LocalCommand) -> Result<(), Error> {
     match command {
         LocalCommand::Up(args) => up::run(args).await,
+        LocalCommand::Emulate(args) => emulate::run(args).await,
         LocalCommand::Env(args) => env::run(args),
         LocalCommand::Status(args) => status::run(args).await,
         LocalCommand::Logs(args) => logs::run(args).await,

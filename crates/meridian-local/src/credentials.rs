@@ -3,6 +3,7 @@
 
 use kms_admin::first_keys::RootCredential;
 use kms_os::{error::damaged, file::write_private, system::OsEntropy};
+use kms_types::AccountId;
 use std::{fs, io};
 
 use crate::{
@@ -33,6 +34,16 @@ pub fn root_credential(dir: &DataDir, cluster: &Cluster) -> Result<RootCredentia
                 .unwrap_or_else(|| ACCESS_KEY_ID.to_owned()),
             secret_access_key: SECRET_ACCESS_KEY.to_owned(),
         }),
+    }
+}
+
+/// Parses the id of an account that clients may use.
+pub(crate) fn parse_account(text: &str) -> Result<AccountId, &'static str> {
+    match text.parse() {
+        Ok(AccountId::SYSTEM) => Err("Meridian reserves this account; choose another"),
+        parsed => {
+            parsed.map_err(|_| "an account id has 12 digits, as on AWS; in YAML, put it in quotes")
+        }
     }
 }
 

@@ -48,7 +48,9 @@ impl Cluster {
             url: self.serving.services.clone()?,
             secret: SECRET_ACCESS_KEY,
             default_region: self.data_regions().next()?.name.clone(),
-            drop_in: plan.account,
+            drop_in: plan
+                .account
+                .map(|default| self.serving.account.unwrap_or(default)),
             is_strict: plan.strict,
             shares_key_ids: !plan.is_run_by_owner,
         })
@@ -108,7 +110,7 @@ pub(crate) async fn keep_through_resets(
 ) -> Result<(), Error> {
     let marker = dir.drop_in_seed_hash();
     let before = file::read(&marker).ok().map(|it| it.to_vec());
-    if !cluster.serving.emulator.drop_in {
+    if !cluster.serving.has_drop_in_front() {
         return before.map_or(Ok(()), |_| {
             file::remove(&marker).map_err(io_error("remove", &marker))
         });

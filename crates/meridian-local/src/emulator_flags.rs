@@ -22,8 +22,8 @@ pub struct EmulatorArgs {
     /// command with `{port}` in the place of its port.
     #[arg(long, value_name = "COMMAND", conflicts_with = "services", value_parser = checked_command)]
     pub emulator: Option<String>,
-    /// Behave like the emulator: unknown access keys from loopback are an administrator of its
-    /// account, and a reset of either side resets both.
+    /// Behave like an emulator: accept made-up or absent credentials from loopback, and add Regions
+    /// on demand. With --services, a reset of either side resets both.
     #[arg(long)]
     pub drop_in: bool,
     /// Refuse a read from the emulator if its KMS key cannot be checked, instead of counting it.
@@ -61,7 +61,9 @@ impl EmulatorArgs {
                 None => EmulatorUrl::loopback(ports::choose(None, 1, &mut OsEntropy)?.start),
             });
         }
-        if serving.services.is_none() && (self.drop_in || self.strict) {
+        // A twin's users call with their unique ids, which would be taken for placeholders.
+        if serving.services.is_none() && (self.strict || self.drop_in && serving.twin_of.is_some())
+        {
             return Err(SpecError::NoEmulator);
         }
         serving.emulator.drop_in |= self.is_drop_in();

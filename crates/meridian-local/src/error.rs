@@ -95,8 +95,21 @@ pub enum SeedError {
 #[derive(Debug, thiserror::Error)]
 pub enum SpecError {
     /// A flag that concerns the emulator is given without one.
-    #[error("--drop-in and --strict need --services URL or --emulator COMMAND")]
+    #[error("--strict, and --drop-in for a twin, need --services URL or --emulator COMMAND")]
     NoEmulator,
+    /// No other machine could use `--drop-in-remote`.
+    #[error("--drop-in-remote needs an address that other machines reach: add --listen 0.0.0.0")]
+    RemoteOnLoopback,
+    /// A variable of `local emulate` cannot be honoured.
+    #[error("cannot use {name}=`{}`: {reason}", kms_os::table::escape_text(.value))]
+    Variable {
+        /// Its name.
+        name: &'static str,
+        /// The beginning of its value.
+        value: String,
+        /// What to write instead.
+        reason: String,
+    },
     /// A Region cannot be added on demand.
     #[error("the identity home {0} is down; start it, or name the new Region in --regions")]
     HomeStopped(String),
@@ -184,6 +197,9 @@ pub enum ClusterError {
     /// The emulator of `--drop-in` does not serve.
     #[error("the emulator did not start: {0}")]
     EmulatorFailed(String),
+    /// The health check of `local emulate` has failed.
+    #[error("{0} does not serve KMS, or its init hooks are still running; see its log")]
+    NotReady(std::net::SocketAddr),
     /// The directory is in use for something else.
     #[error(
         "`{}` is not empty and holds no cluster: choose another --data-dir or empty it",

@@ -3,8 +3,10 @@
 //!
 //! Routes by the Region in the SigV4 credential scope, passes on what is signed as it came, and
 //! tries the next node only while nothing of a request has been sent. Verifies no signature and
-//! answers no call itself, unless somebody has ordered a fault: that is the nodes' part.
+//! answers no call itself, unless somebody has ordered a fault: that is the nodes' part. A drop-in
+//! first signs the requests that have placeholder credentials.
 
+mod drop_in;
 mod identity;
 mod kms_call;
 mod on_demand;
@@ -31,7 +33,7 @@ use hyper_util::{
 use kms_admin::node_file::Role;
 use kms_os::slots::{Slot, Slots};
 use kms_types::{Region, limits::MAX_REQUEST_BYTES};
-use meridian_services::{Front, is_for_emulator};
+use meridian_services::{Front, Placeholders, full, is_for_emulator, is_for_resource, service_of};
 use rustix::process::{Resource, getrlimit};
 use std::{
     collections::BTreeMap,
@@ -46,6 +48,7 @@ use tokio::{
 
 use crate::{
     call_fault::{CallFaults, Disconnected},
+    conventions::EmulatorStatus,
     error::SpecError,
     health::HealthTable,
     layout::{Cluster, DataDir, RegionPlan, Serving},
@@ -72,6 +75,11 @@ pub struct Gateway {
     pub(crate) recorder: Recorder,
     on_demand: OnceLock<Arc<OnDemand>>,
     pub(crate) services: OnceLock<Arc<Front>>,
+    /// Present under `--drop-in`.
+    placeholders: Option<Placeholders>,
+    trusts_remote: bool,
+    /// Present if the gateway serves LocalStack's health and init routes.
+    pub(crate) status: OnceLock<Arc<EmulatorStatus>>,
     /// Held while `--drop-in` restarts the nodes, so that clients wait instead of failing.
     restarting: Arc<tokio::sync::RwLock<()>>,
 }
@@ -84,6 +92,8 @@ pub struct Door {
     listener: TcpListener,
     /// The one Region of this port; otherwise the credential scope says.
     region: Option<Region>,
+    /// Replaces the gateway's own for the requests at this port.
+    placeholders: Option<Placeholders>,
 }
 
 impl Gateway {
@@ -107,6 +117,11 @@ impl Gateway {
             recorder: Recorder::default(),
             on_demand: OnceLock::new(),
             services: OnceLock::new(),
+            placeholders: cluster
+                .placeholders()
+                .filter(|_| !cluster.serving.emulator.is_run_by_owner),
+            trusts_remote: cluster.serving.trusts_remote,
+            status: OnceLock::new(),
             restarting: Arc::default(),
         })
     }
@@ -156,8 +171,13 @@ impl Gateway {
                 Ok((stream, peer)) => {
                     // At the limit this closes the oldest connection that has sent no request.
                     let slot = Arc::new(slots.take(peer.ip()).await);
-                    let region = door.region.clone();
-                    let conversation = self.clone().converse(stream, peer, region, slot.clone());
+                    let conversation = self.clone().converse(
+                        stream,
+                        peer,
+                        door.region.clone(),
+                        door.placeholders.clone(),
+                        slot.clone(),
+                    );
                     drop(connections.spawn(async move {
                         tokio::select! {
                             () = conversation => {}
@@ -183,9 +203,13 @@ impl Gateway {
         stream: TcpStream,
         peer: SocketAddr,
         region: Option<Region>,
+        placeholders: Option<Placeholders>,
         slot: Arc<Slot>,
     ) {
-        let client = Client::of(&stream, peer);
+        let client = Client::of(&stream, peer, self.trusts_remote);
+        let placeholders = placeholders
+            .or_else(|| self.placeholders_in(region.as_ref()))
+            .map(Arc::new);
         let _ = stream.set_nodelay(true);
         // Why a handshake failed, the client knows.
         let Ok((stream, way)) = tls::open(self.tls.as_ref(), stream).await else {
@@ -197,6 +221,9 @@ impl Gateway {
             let gateway = self.clone();
             let region = region.clone();
             request.extensions_mut().insert(way.clone());
+            if let Some(placeholders) = &placeholders {
+                request.extensions_mut().insert(placeholders.clone());
+            }
             strangers::name(client, request.headers_mut());
             async move { gateway.dispatch(request, client, region).await }
         });
@@ -213,11 +240,22 @@ impl Gateway {
         client: Client,
         fixed: Option<Region>,
     ) -> Result<Response<Either<Body, meridian_services::Body>>, Disconnected> {
-        if self.services.get().is_some() {
+        let (head, body) = request.into_parts();
+        // A Region's own port passes these on to a node.
+        let is_for_node = fixed.is_some()
+            && ["/health", "/ready", "/metrics"].contains(&head.uri.path())
+            && service_of(&head).is_none()
+            && !is_for_resource(&head);
+        if !is_for_node && let Some(response) = self.status_response(&head) {
+            return Ok(response.map(|body| Either::Right(full(body))));
+        }
+        if self.services.get().is_some() || self.placeholders.is_some() {
             drop(self.restarting.read().await);
         }
-        let (head, body) = request.into_parts();
-        let front = self.services.get().filter(|_| is_for_emulator(&head));
+        let front = self
+            .services
+            .get()
+            .filter(|_| !is_for_node && is_for_emulator(&head));
         let request = Request::from_parts(head, body);
         Ok(match front {
             Some(front) => Box::pin(self.handle_service(front, request, client))
@@ -253,6 +291,10 @@ impl Gateway {
         if let Some(refusal) = strangers::refusal(client, &request) {
             return Ok(refuse(&refusal));
         }
+        let request = match drop_in::admit(request, client) {
+            Ok(request) => request,
+            Err(refusal) => return Ok(refusal.map(|body| Either::Right(body.into()))),
+        };
         match self.services.get() {
             Some(front) => self.relay(front, request, client, fixed).await,
             None => self.route(request, client, fixed).await,
@@ -371,10 +413,22 @@ pub fn region_door(serving: &Serving, region: &RegionPlan) -> Result<Option<Door
         .transpose()
 }
 
+/// Binds one more port for all Regions.
+pub(crate) fn extra_door(
+    place: SocketAddr,
+    placeholders: Option<Placeholders>,
+) -> Result<Door, SpecError> {
+    Ok(Door {
+        placeholders,
+        ..door(place, "the gateway", None)?
+    })
+}
+
 fn door(place: SocketAddr, what: &str, region: Option<Region>) -> Result<Door, SpecError> {
     let failed = |error| ports::cannot_listen(place, what, &error);
     Ok(Door {
         listener: ports::listen(place).map_err(failed)?,
         region,
+        placeholders: None,
     })
 }

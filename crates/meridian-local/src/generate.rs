@@ -32,7 +32,10 @@ pub fn create(
         return Err(ClusterError::HoldsCluster(dir.root().to_owned()).into());
     }
     // First, so that nothing is written for a cluster that cannot have its ports.
-    let mut serving = Serving::default();
+    let mut serving = Serving {
+        marks_access_keys: true,
+        ..Serving::default()
+    };
     spec.services.apply(&mut serving)?;
     let emulator = serving.services.as_ref().and_then(|url| url.local_port());
     let ports = ports::choose_except(spec.port, spec.port_count(), emulator, entropy)?;

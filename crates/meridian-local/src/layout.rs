@@ -57,6 +57,15 @@ pub struct Serving {
     /// How the cluster uses that emulator.
     #[serde(flatten)]
     pub emulator: EmulatorPlan,
+    /// The account of `--account`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account: Option<kms_types::AccountId>,
+    /// Whether every access key that it has ever issued has [`kms_types::LOCAL_KEY_MARK`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub marks_access_keys: bool,
+    /// `--drop-in-remote`. It is not stored, so that no later start opens the cluster unasked.
+    #[serde(skip)]
+    pub trusts_remote: bool,
     /// The account at AWS that it is the twin of.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub twin_of: Option<TwinOf>,
@@ -95,10 +104,15 @@ pub struct EmulatorPlan {
 impl Serving {
     /// Returns the account of the access key `test`.
     pub fn first_account(&self) -> String {
-        self.emulator
-            .account
+        self.account
+            .or(self.emulator.account)
             .unwrap_or(kms_types::AccountId::LOCAL)
             .to_string()
+    }
+
+    /// Returns whether it is a drop-in in front of an emulator, with which it is then reset.
+    pub fn has_drop_in_front(&self) -> bool {
+        self.emulator.drop_in && self.services.is_some()
     }
 
     /// Returns whether a Region is added when a request first names it, as emulators do.

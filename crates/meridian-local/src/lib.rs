@@ -19,6 +19,7 @@ pub mod console;
 pub mod console_address;
 pub mod control;
 pub mod control_api;
+mod conventions;
 pub mod credentials;
 pub mod disturbance;
 pub mod emulator;

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     attendants::Attendants,
     control,
+    conventions::EmulatorStatus,
     emulator::{self, EmulatorProcess},
     env_files,
     error::{ClusterError, Error, io_error},
@@ -51,6 +52,7 @@ pub struct Running {
     stop: CancellationToken,
     supervisor: JoinHandle<()>,
     tasks: JoinSet<()>,
+    gateway: Arc<Gateway>,
     emulator: Option<EmulatorProcess>,
     /// Held to the end, so that there is never a second supervisor.
     lock: File,
@@ -73,14 +75,16 @@ pub fn start(
     restart: Restart,
     carriage: Carriage,
 ) -> BoxFuture<'_, Result<Running, Error>> {
-    Box::pin(start_all(dir, cluster, restart, carriage))
+    Box::pin(start_with_status(dir, cluster, restart, carriage, None))
 }
 
-async fn start_all(
+/// Like [`start`], and the gateway reports `status` from its first request.
+pub(crate) async fn start_with_status(
     dir: &DataDir,
     mut cluster: Cluster,
     restart: Restart,
     carriage: Carriage,
+    status: Option<Arc<EmulatorStatus>>,
 ) -> Result<Running, Error> {
     let lock = lock(dir).await?;
     // Only who holds the lock may end them; and while they live, they have the ports.
@@ -114,14 +118,21 @@ async fn start_all(
         gateway.add_regions_on_demand(dir);
     }
     if let Some(front) = gateway.open_services(dir, &cluster)? {
-        if front.is_drop_in() {
-            tasks.spawn(
-                gateway
-                    .prepare_drop_in(front.clone(), dir.clone(), cluster.clone())
-                    .await,
-            );
-        }
         tasks.spawn(front.run_background());
+    }
+    if cluster.serving.emulator.drop_in && !cluster.serving.emulator.is_run_by_owner {
+        tasks.spawn(gateway.prepare_drop_in(dir.clone(), cluster.clone()).await);
+        // An emulator may have routes of these names.
+        let default = || {
+            cluster
+                .serving
+                .services
+                .is_none()
+                .then(EmulatorStatus::without_hooks)
+        };
+        if let Some(status) = status.or_else(default) {
+            gateway.status.get_or_init(|| status);
+        }
     }
     tasks.spawn(gateway.clone().serve(gateway::main_door(&cluster)?));
     for region in cluster.data_regions() {
@@ -150,7 +161,7 @@ async fn start_all(
         restart,
         health,
         links,
-        gateway,
+        gateway: gateway.clone(),
         attendants,
     };
     let mut supervisor = Supervisor::new(parts, events.clone(), stop.clone());
@@ -167,6 +178,7 @@ async fn start_all(
         stop,
         supervisor,
         tasks,
+        gateway,
         emulator,
         lock,
     })
@@ -209,6 +221,11 @@ pub fn own_program() -> Result<PathBuf, Error> {
 }
 
 impl Running {
+    /// Serves one more port until the cluster stops.
+    pub(crate) fn serve(&mut self, door: gateway::Door) {
+        self.tasks.spawn(self.gateway.clone().serve(door));
+    }
+
     /// Asks the supervisor.
     pub async fn ask(&self, request: Request) -> Result<Reply, Error> {
         match control::ask(&self.events, request).await {

@@ -135,7 +135,8 @@ impl Call {
 
     /// Responds with an error in the service's protocol.
     pub async fn fail(&self, error: Error) -> Response<Body> {
-        self.finish(self.protocol.error_response(error)).await
+        self.finish(self.protocol.error_response(error).map(full))
+            .await
     }
 
     async fn finish(&self, response: Response<Body>) -> Response<Body> {

@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::{HeaderMap, Method, Request, request::Parts};
+use http::{Method, Request, request::Parts};
 use kms_os::system::now;
-use kms_sigv4::{PathForm, SigningContext, sign_request};
 use kms_sigv4_verify::delegated::{Rejection, SignatureClaim};
 use kms_types::{AccountId, Region};
 use serde_json::{Value, json};
@@ -23,18 +22,19 @@ use tokio::{
 
 use crate::{
     Call, EmulatorUrl, Front,
-    call::{Reply, remove_query_signature, reply},
+    call::{Reply, reply},
     context::{Context, own_request},
     emulator::{Emulator, read_success},
     error::{Error, Result, ResultExt},
     full,
     headers::HeadersExt,
-    protocol::{Credential, FORM_TYPE, new_uuid},
+    placeholders::{KeyKind, is_from_web_page, sign_again},
+    protocol::{Credential, FORM_TYPE, is_for_resource, new_uuid},
     shared::{access_keys, adoption::Adoption},
     xml::Element,
 };
 
-/// The prefix of the records of access keys that IAM or STS has issued. A reset keeps them.
+/// The prefix of the records of issued access keys that have no mark. A reset keeps them.
 pub(crate) const ISSUED: &str = "issued/";
 const RESET_PATHS: [&str; 2] = ["/_ministack/reset", "/moto-api/reset"];
 const ADMINISTRATOR: &str = "meridian";
@@ -76,35 +76,6 @@ pub fn default_account(url: &EmulatorUrl) -> BoxFuture<'_, Result<AccountId>> {
             .parse()
             .map_err(Error::internal)
     })
-}
-
-/// Replaces the signature of a request.
-pub fn sign_again(
-    request: &mut Request<Bytes>,
-    (id, secret): (&str, &str),
-    region: &str,
-    service: &str,
-) -> Result<()> {
-    let context = SigningContext {
-        region: region.to_owned(),
-        service: service.to_owned(),
-        time: now(),
-        path_form: PathForm::Normalized,
-    };
-    let mut headers = std::mem::take(request.headers_mut());
-    if let Some(host) = request.uri().authority() {
-        headers.set("host", host.as_str())?;
-    }
-    remove_query_signature(request.uri_mut())?;
-    headers.extract(|name| matches!(name, "x-amz-security-token" | "x-amz-content-sha256"));
-    // Other headers may change on the way to a node.
-    let signed: HeaderMap = headers
-        .extract(|name| matches!(name, "host" | "content-type") || name.starts_with("x-amz-"));
-    *request.headers_mut() = signed;
-    let result = sign_request(request, id, secret, &context);
-    headers.extend(std::mem::take(request.headers_mut()));
-    *request.headers_mut() = headers;
-    result.map_err(Error::internal)
 }
 
 impl Front {
@@ -194,15 +165,15 @@ impl Front {
             .parse()
             .unwrap_or(self.settings.default_region.clone());
         let context = Context::new(self, service, &region, account.unwrap_or(default));
-        if id == "second"
-            || id.ends_with(".amazonaws.com")
+        let kind = KeyKind::of(id);
+        if matches!(kind, KeyKind::Named | KeyKind::Issued)
             || self.is_issued(credential, &region).await?
         {
             return access_keys::holder(&context, id).await;
         }
-        Ok(Some(match id.parse() {
-            Ok(account) => context.in_account(account).as_root(),
-            Err(_) => context.as_administrator(),
+        Ok(Some(match kind {
+            KeyKind::Account(account) => context.in_account(account).as_root(),
+            _ => context.as_administrator(),
         }))
     }
 
@@ -213,7 +184,7 @@ impl Front {
     ) -> Result<bool> {
         let record = format!("{ISSUED}{id}");
         let is_recorded = self.store.get(&record)? == Some(true);
-        if is_recorded || id.len() != 20 || !["AKIA", "ASIA"].iter().any(|it| id.starts_with(it)) {
+        if is_recorded || KeyKind::of(id) != KeyKind::Unmarked {
             return Ok(is_recorded);
         }
         // It may have been issued past the front. A node then complains of the signature instead.
@@ -320,7 +291,9 @@ impl Context {
 }
 
 pub(crate) fn is_reset(call: &Call) -> bool {
-    call.head.method == Method::POST && RESET_PATHS.contains(&call.head.uri.path())
+    call.head.method == Method::POST
+        && RESET_PATHS.contains(&call.head.uri.path())
+        && !is_for_resource(&call.head)
 }
 
 pub(crate) async fn reset(call: &Call) -> Reply {
@@ -330,7 +303,7 @@ pub(crate) async fn reset(call: &Call) -> Reply {
         return call.forward().await;
     }
     // A reset destroys keys, and any web page can send a POST to a loopback port.
-    if !call.peer.is_loopback || call.head.headers.contains_key("origin") {
+    if !call.peer.is_loopback || is_from_web_page(&call.head.headers) {
         return Err(Error::api(
             403,
             "AccessDenied",

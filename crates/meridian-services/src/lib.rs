@@ -23,6 +23,7 @@ mod json;
 mod key_access;
 mod kms;
 mod payload;
+mod placeholders;
 mod protocol;
 mod replay;
 mod services;
@@ -32,12 +33,15 @@ mod store;
 mod xml;
 
 pub use call::Call;
-pub use drop_in::{Peer, default_account, sign_again};
+pub use drop_in::{Peer, default_account};
 pub use emulator_url::EmulatorUrl;
 pub use error::Error;
 pub use front::{Cluster, Front, FrontSettings, ServicesReport, is_signature_check};
 pub use payload::{Body, full};
-pub use protocol::{is_for_emulator, query_error, reject};
+pub use placeholders::{Leniency, Placeholders, check_drop_in, is_from_web_page, sign_again};
+pub use protocol::{
+    error_response, is_for_emulator, is_for_resource, query_error, reject, service_of,
+};
 pub use replay::Checkpoint;
 pub use services::{ENDPOINT_VARIABLES, MANAGED_KEYS, service_name};
 

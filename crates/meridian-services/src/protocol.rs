@@ -1,5 +1,6 @@
 //! Identifies the service of a request, and formats errors in that service's protocol.
 
+use bytes::Bytes;
 use http::{Response, StatusCode, request::Parts};
 use kms_os::system::OsEntropy;
 use kms_sigv4_verify::{Api, SignatureError, delegated::Rejection};
@@ -9,6 +10,16 @@ use serde_json::json;
 use crate::{Body, Error, full, headers::HeadersExt, xml::Element};
 
 pub(crate) const FORM_TYPE: &str = "application/x-www-form-urlencoded";
+/// These follow the name of a resource in its host name.
+const RESOURCE_LABELS: [&str; 7] = [
+    "alb",
+    "appsync-api",
+    "cloudfront",
+    "elb",
+    "execute-api",
+    "lambda-url",
+    "s3",
+];
 /// The prefix of `X-Amz-Target` and the version of the JSON protocol, by service.
 pub(crate) const JSON_SERVICES: [(&str, &str, &str); 6] = [
     ("kms", "TrentService.", "1.1"),
@@ -32,21 +43,46 @@ pub(crate) enum Protocol {
 /// Returns `false` for the requests that Meridian serves itself.
 pub fn is_for_emulator(head: &Parts) -> bool {
     let target = target(head);
-    if target.starts_with("TrentService.") {
+    if is_kms(head) {
         return false;
     }
     match (signing_name(head).as_deref(), head.uri.path()) {
         (Some("cloudtrail"), _) => !target.ends_with(".LookupEvents"),
         (Some(service), _) => Api::named(service).is_none(),
-        (None, "/health" | "/ready" | "/metrics") => false,
+        (None, _) if is_for_resource(head) => true,
         // AssumeRoleWithWebIdentity is an unsigned form.
         (None, path) => path != "/" || !has_form(head),
     }
 }
 
+/// Returns whether the request's host is that of a bucket, an API, a function or the like. Every
+/// path there is the application's.
+pub fn is_for_resource(head: &Parts) -> bool {
+    let host = head.uri.host().or(head.headers.text("host"));
+    let host = host.unwrap_or_default().to_ascii_lowercase();
+    let mut labels = host.split(['.', ':']).skip(1);
+    labels.any(|label| RESOURCE_LABELS.contains(&label) || label.starts_with("s3-"))
+}
+
+/// Returns the signing name of the service that a request is for, if it names one.
+pub fn service_of(head: &Parts) -> Option<String> {
+    is_kms(head)
+        .then(|| "kms".to_owned())
+        .or_else(|| signing_name(head))
+}
+
+pub(crate) fn is_kms(head: &Parts) -> bool {
+    target(head).starts_with("TrentService.")
+}
+
 /// Returns an error response for a request whose body will not be read.
 pub fn reject(head: &Parts, error: Error) -> Response<Body> {
-    closing(Protocol::of(head).error_response(error))
+    closing(error_response(head, error).map(full))
+}
+
+/// Returns an error response in the protocol of the request's service.
+pub fn error_response(head: &Parts, error: Error) -> Response<Bytes> {
+    Protocol::of(head).error_response(error)
 }
 
 /// Returns the body of an error in the Query protocol, which STS and IAM speak.
@@ -134,9 +170,9 @@ impl Protocol {
         }
     }
 
-    pub(crate) fn error_response(self, error: Error) -> Response<Body> {
+    pub(crate) fn error_response(self, error: Error) -> Response<Bytes> {
         if let Error::Emulator(response) = error {
-            return response.map(full);
+            return *response;
         }
         let (status, code) = self.status_and_code(&error);
         let message = error.to_string();
@@ -184,10 +220,10 @@ impl Protocol {
         };
         let response = response
             .header("content-type", content_type)
-            .body(full(body.clone()));
+            .body(body.clone().into());
         // The code of an injected fault need not be valid in a header.
         response.unwrap_or_else(|_| {
-            let mut response = Response::new(full(body));
+            let mut response = Response::new(body.into());
             *response.status_mut() = StatusCode::BAD_REQUEST;
             response
         })
@@ -233,6 +269,33 @@ impl Protocol {
                     "UnrecognizedClientException",
                 )
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_host_of_a_resource_decides_before_the_path() {
+        for (host, is_resource) in [
+            ("a1.execute-api.localhost:4566", true),
+            ("A1.Lambda-URL.us-east-1.localhost.localstack.cloud", true),
+            ("kms.s3-website.localhost", true),
+            ("127.0.0.1:4566", false),
+            ("s3:4566", false),
+            ("sts.us-east-1.amazonaws.com", false),
+            ("kms.default.svc", false),
+        ] {
+            let form = http::Request::post("/")
+                .header("host", host)
+                .header("content-type", FORM_TYPE);
+            assert_eq!(
+                is_for_emulator(&form.body(()).unwrap().into_parts().0),
+                is_resource,
+                "{host}"
+            );
         }
     }
 }

@@ -21,13 +21,11 @@ use tokio::time::timeout;
 use crate::{
     Front, Peer,
     context::{Caller, Context, api_version, parse_json},
-    drop_in::{ISSUED, sign_again},
     error::{Error, KmsError, Result},
     form::Form,
     front::{error_message, served},
-    headers::HeadersExt,
     json::JsonExt,
-    payload,
+    placeholders::sign_again,
     protocol::{Credential, FORM_TYPE, Protocol},
     xml::Element,
 };
@@ -91,15 +89,10 @@ impl Front {
             }
         };
         Box::pin(async move {
-            let (head, body) = match relayed.await {
-                Ok(response) => return Ok(response),
-                Err(error @ Error::Disconnected) => return Err(io::Error::other(error)),
-                Err(error) => protocol.error_response(error).into_parts(),
-            };
-            Ok(Response::from_parts(
-                head,
-                payload::read(body).await.map_err(io::Error::other)?,
-            ))
+            match relayed.await {
+                Err(error @ Error::Disconnected) => Err(io::Error::other(error)),
+                result => Ok(result.unwrap_or_else(|error| protocol.error_response(error))),
+            }
         })
     }
 
@@ -114,18 +107,6 @@ impl Front {
             };
         }
         Ok(text)
-    }
-
-    /// Records an access key in a response, so that it is never taken for a placeholder.
-    async fn note_issued(&self, response: &[u8]) -> Result<()> {
-        match Element::parse(response) {
-            Ok(it) if !it.find_text("SecretAccessKey").is_empty() => {
-                self.store
-                    .put(&format!("{ISSUED}{}", it.find_text("AccessKeyId")), &true)
-                    .await
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Counts a change that has reached only one of the two sides.
@@ -166,13 +147,9 @@ impl Relay<'_> {
                 .await_identities()
                 .await?;
         }
-        let response = (self.sender)(request)
+        (self.sender)(request)
             .await
-            .map_err(|_| Error::Disconnected)?;
-        if self.head.headers.text("x-amz-target").is_none() {
-            self.front.note_issued(response.body()).await?;
-        }
-        Ok(response)
+            .map_err(|_| Error::Disconnected)
     }
 
     fn claim(&self) -> Option<SignatureClaim> {

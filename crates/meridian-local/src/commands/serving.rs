@@ -8,7 +8,7 @@ use std::{net::IpAddr, path::PathBuf};
 use crate::{
     commands::flags::OutputArgs,
     emulator::EmulatorArgs,
-    error::Error,
+    error::{Error, SpecError},
     layout::{Cluster, Serving},
 };
 
@@ -38,8 +38,12 @@ pub(super) struct ServingArgs {
     #[arg(long)]
     add_regions: bool,
     #[command(flatten)]
-    pub(super) emulator: EmulatorArgs,
-    /// Stop forwarding to the emulator of an earlier --services or --emulator.
+    emulator: EmulatorArgs,
+    /// Extend --drop-in to every machine that reaches --listen, so that anybody there can use and
+    /// delete the keys. For containers. Unlike the other options, it is not remembered.
+    #[arg(long)]
+    drop_in_remote: bool,
+    /// Stop forwarding to the emulator of an earlier --services or --emulator, and end --drop-in.
     #[arg(long, conflicts_with_all = ["services", "emulator"])]
     no_services: bool,
 }
@@ -70,7 +74,25 @@ fn issuer(text: &str) -> Result<OidcIssuer, String> {
     }
 }
 
+/// Warns if other machines need no credentials.
+pub(super) fn warn_if_trusting(cluster: &Cluster) {
+    if cluster.serving.trusts_remote {
+        kms_os::say_err!(
+            "meridian: warning: anybody who reaches {} can use and delete these keys without \
+             credentials (--drop-in-remote). Publish a container's ports only on 127.0.0.1.",
+            cluster.serving.address()
+        );
+    }
+}
+
 impl ServingArgs {
+    pub(super) fn emulator(&self) -> EmulatorArgs {
+        EmulatorArgs {
+            drop_in: self.emulator.drop_in || self.drop_in_remote,
+            ..self.emulator.clone()
+        }
+    }
+
     /// Changes what the flags name; true when something is another than before.
     pub(super) fn apply(
         &self,
@@ -85,7 +107,7 @@ impl ServingArgs {
             adds_regions,
             services,
             emulator,
-            twin_of: _,
+            ..
         } = &mut cluster.serving;
         if self.no_services {
             (*services, *emulator) = Default::default();
@@ -108,7 +130,11 @@ impl ServingArgs {
             names.retain(|name| !aws.contains(name));
             names.extend(aws);
         }
-        self.emulator.apply(&mut cluster.serving)?;
+        self.emulator().apply(&mut cluster.serving)?;
+        if self.drop_in_remote && !cluster.serving.is_open() {
+            return Err(SpecError::RemoteOnLoopback.into());
+        }
+        cluster.serving.trusts_remote = self.drop_in_remote;
         Ok(*cluster != before)
     }
 }

@@ -4,7 +4,7 @@
 use clap::Args;
 use kms_admin::node_file::Role;
 use kms_os::{file::private_dir, say, stdin::stdin_ended};
-use kms_types::{NodeId, Region};
+use kms_types::{AccountId, NodeId, Region};
 use serde_json::json;
 use std::{
     fs::{File, OpenOptions},
@@ -12,7 +12,6 @@ use std::{
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
     commands::{
@@ -20,10 +19,12 @@ use crate::{
         interfaces::InterfaceArgs,
         latency::{self, LatencyArgs},
         serving::{self, ServingArgs},
+        signals::{Hangup, Signals},
         view::{self, Changes},
     },
     console_address, control,
     control_api::Access,
+    credentials::parse_account,
     emulator::{EmulatorArgs, keep_through_resets},
     error::{ClusterError, Error, SpecError, io_error},
     generate::wipe,
@@ -55,8 +56,8 @@ pub struct UpArgs {
     latency: LatencyArgs,
     #[command(flatten)]
     interfaces: InterfaceArgs,
-    /// Create the keys in this TOML file, one for each [[key]], unless they exist. See
-    /// docs/test/local-cluster.md.
+    /// Create the keys in this file unless they exist: TOML, or the YAML of local-kms. See
+    /// docs/reference/seeds.md.
     #[arg(long, value_name = "FILE")]
     seed: Option<PathBuf>,
     /// Connect nodes directly, without the proxy. This avoids its overhead, but disables network
@@ -104,6 +105,10 @@ pub(super) struct ShapeArgs {
     /// The port that serves all Regions.
     #[arg(long, value_name = "PORT")]
     pub gateway_port: Option<u16>,
+    /// The account of a new cluster, for the access key `test`, placeholders and --seed [default:
+    /// 000000000000, or that of a drop-in's emulator].
+    #[arg(long, value_name = "ID", value_parser = parse_account)]
+    pub account: Option<AccountId>,
 }
 
 const WITNESS: &str = "eu-central-1";
@@ -141,6 +146,12 @@ impl ShapeArgs {
                 asked,
             })
         };
+        let account = cluster
+            .twin_account()
+            .unwrap_or(cluster.serving.first_account());
+        if let Some(asked) = self.account.filter(|it| it.to_string() != account) {
+            return differs(format!("account {account}"), asked.to_string());
+        }
         let names: Vec<&Region> = cluster.data_regions().map(|r| &r.name).collect();
         if !self.regions.is_empty() && self.regions.iter().collect::<Vec<_>>() != names {
             return differs(format!("Regions {}", join(names)), join(&self.regions));
@@ -198,8 +209,15 @@ fn open(dir: &DataDir, shape: &ShapeArgs, serving: &ServingArgs) -> Result<Clust
     if is_supervised(dir) {
         return Err(ClusterError::AlreadyRunning(dir.root().to_owned()).into());
     }
-    let mut cluster = running::prepare(dir, &shape.spec(&serving.emulator))?;
-    shape.agree(dir, &cluster)?;
+    let is_new = !dir.cluster_file().exists();
+    let mut cluster = running::prepare(dir, &shape.spec(&serving.emulator()))?;
+    if !is_new {
+        shape.agree(dir, &cluster)?;
+    }
+    if shape.account.is_some() {
+        cluster.serving.account = shape.account;
+        cluster.save(dir)?;
+    }
     // The only port that can change: those of nodes are in the logs of their Regions.
     if let Some(port) = shape.gateway_port.filter(|port| *port != cluster.gateway) {
         cluster.gateway = port;
@@ -230,6 +248,7 @@ pub(super) async fn run(args: &UpArgs) -> Result<(), Error> {
     args.interfaces.check()?;
     let cluster = open(&dir, &args.shape, &args.serving)?;
     args.latency.check(&cluster)?;
+    serving::warn_if_trusting(&cluster);
     if args.detach {
         return detach(&dir, &cluster, age, args).await;
     }
@@ -397,6 +416,9 @@ async fn detach(dir: &DataDir, cluster: &Cluster, age: Age, args: &UpArgs) -> Re
     if args.direct {
         command.arg("--direct");
     }
+    if cluster.serving.trusts_remote {
+        command.arg("--drop-in-remote");
+    }
     command.args(args.interfaces.flags());
     command.stdin(Stdio::null()).stdout(log).stderr(errors);
     let mut supervisor = command.spawn().map_err(io_error("run", &program))?;
@@ -457,6 +479,8 @@ pub struct SuperviseArgs {
     restart: bool,
     #[arg(long)]
     direct: bool,
+    #[arg(long)]
+    drop_in_remote: bool,
     #[command(flatten)]
     interfaces: InterfaceArgs,
 }
@@ -472,7 +496,8 @@ pub(super) async fn supervise(args: &SuperviseArgs) -> Result<(), Error> {
     } else {
         Restart::Never
     };
-    let cluster = Cluster::open(&dir)?;
+    let mut cluster = Cluster::open(&dir)?;
+    cluster.serving.trusts_remote = args.drop_in_remote;
     let running = running::start(&dir, cluster, restart, carriage(args.direct)).await?;
     let _interfaces = args.interfaces.start(&dir, &running.cluster)?;
     let stopping = running.stopping();
@@ -487,46 +512,4 @@ pub(super) async fn supervise(args: &SuperviseArgs) -> Result<(), Error> {
 /// Leaves the lock to the kernel, which releases it when this process is gone.
 fn release_at_exit(lock: File) {
     std::mem::forget(lock);
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Hangup {
-    Stops,
-    Ignored,
-}
-
-/// The signals that end a cluster.
-struct Signals {
-    interrupt: tokio::signal::unix::Signal,
-    terminate: tokio::signal::unix::Signal,
-    hangup: tokio::signal::unix::Signal,
-    on_hangup: Hangup,
-}
-
-impl Signals {
-    fn new(on_hangup: Hangup) -> Result<Self, Error> {
-        let listen = |kind| {
-            signal(kind).map_err(io_error(
-                "handle signals of",
-                std::path::Path::new("this process"),
-            ))
-        };
-        Ok(Self {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-            hangup: listen(SignalKind::hangup())?,
-            on_hangup,
-        })
-    }
-
-    async fn any(&mut self) {
-        loop {
-            tokio::select! {
-                _ = self.interrupt.recv() => return,
-                _ = self.terminate.recv() => return,
-                // A terminal that closes ends what runs in it, and not what was detached from it.
-                _ = self.hangup.recv() => if self.on_hangup == Hangup::Stops { return },
-            }
-        }
-    }
 }

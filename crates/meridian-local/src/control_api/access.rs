@@ -73,7 +73,7 @@ impl Access {
     }
 
     pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), Rejection> {
-        if headers.contains_key(header::ORIGIN) || headers.contains_key("sec-fetch-site") {
+        if meridian_services::is_from_web_page(headers) {
             let message = "the control API accepts no requests from web pages";
             return Err(Rejection(StatusCode::FORBIDDEN, message.to_owned()));
         }

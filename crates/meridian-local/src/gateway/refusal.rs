@@ -27,7 +27,7 @@ pub(super) enum Refusal {
     /// A secret that everybody knows, from another machine.
     #[error(
         "the access key `{0}` is valid only on the cluster's machine; `meridian local env` there \
-         prints one for remote clients"
+         prints one for remote clients, or `local up --drop-in-remote` accepts any"
     )]
     PublicSecret(String),
     /// A Region that a request names could not be added on demand.

@@ -59,14 +59,15 @@ impl Gateway {
         Ok(Some(self.services.get_or_init(|| front).clone()))
     }
 
-    /// Holds up all requests, and returns the work that creates the state to which resets return.
+    /// Holds up all requests until the nodes serve, because clients of an emulator wait only for
+    /// its port. With a front, the work also creates the state to which resets return.
     pub(crate) async fn prepare_drop_in(
         &self,
-        front: Arc<Front>,
         dir: DataDir,
         cluster: Arc<Cluster>,
     ) -> BoxFuture<'static, ()> {
         let held = self.restarting.clone().write_owned().await;
+        let front = self.services.get().cloned();
         let prepared = async move {
             while !control::report(&dir)
                 .await
@@ -74,7 +75,7 @@ impl Gateway {
             {
                 sleep(Duration::from_millis(25)).await;
             }
-            if !snapshot::exists(&dir) {
+            if let Some(front) = front.filter(|_| !snapshot::exists(&dir)) {
                 identities::everywhere(&dir, &cluster, PREPARE_TIMEOUT)
                     .await
                     .map_err(|it| it.explain())?;
@@ -99,6 +100,9 @@ impl Gateway {
         request: &protocol::Request,
     ) -> Option<BoxFuture<'static, Result<(), String>>> {
         use protocol::Request::{AwaitServices, CheckServiceKeys, Fault, Inject, ResetEmulator};
+        if matches!(request, AwaitServices) && self.placeholders.is_some() {
+            return Some(self.restarting.clone().read_owned().map(|_| Ok(())).boxed());
+        }
         let front = self.services.get()?.clone();
         if matches!(
             request,
@@ -107,7 +111,6 @@ impl Gateway {
             front.note_change();
         }
         Some(match request {
-            AwaitServices => self.restarting.clone().read_owned().map(|_| Ok(())).boxed(),
             CheckServiceKeys { regions } => front.check_keys(regions.clone()),
             ResetEmulator => front
                 .reset_emulator()

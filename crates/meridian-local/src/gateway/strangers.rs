@@ -19,24 +19,28 @@ const DRAWN: [&str; 2] = ["AKIA", "ASIA"];
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Client {
     address: IpAddr,
-    /// On this machine: it calls from the address that it calls.
+    /// On this machine: it calls from the address that it calls. Or it is trusted as if it did.
     pub(super) is_near: bool,
+    /// May use a drop-in without credentials.
+    pub(super) is_trusted: bool,
 }
 
 impl Client {
     pub(super) fn peer(self) -> meridian_services::Peer {
         meridian_services::Peer {
             is_near: self.is_near,
-            is_loopback: self.address.is_loopback(),
+            is_loopback: self.is_trusted,
         }
     }
 
-    pub(super) fn of(stream: &TcpStream, peer: SocketAddr) -> Self {
+    pub(super) fn of(stream: &TcpStream, peer: SocketAddr, trusts_remote: bool) -> Self {
         let address = peer.ip().to_canonical();
         let own = stream.local_addr().map(|own| own.ip().to_canonical());
+        let is_trusted = address.is_loopback() || trusts_remote;
         Self {
             address,
-            is_near: address.is_loopback() || own.is_ok_and(|own| own == address),
+            is_trusted,
+            is_near: is_trusted || own.is_ok_and(|own| own == address),
         }
     }
 }
@@ -99,6 +103,7 @@ mod tests {
     const FAR: Client = Client {
         address: IpAddr::V4(std::net::Ipv4Addr::new(172, 17, 0, 2)),
         is_near: false,
+        is_trusted: false,
     };
 
     fn passes(request: &Request<()>) -> bool {

@@ -104,6 +104,7 @@ async fn gateway(cluster: &Cluster, only: Option<&str>) -> u16 {
     let port = listener.local_addr().unwrap().port();
     let health = Arc::new(HealthTable::new(cluster));
     let door = Door {
+        placeholders: None,
         listener,
         region: only.map(|name| name.parse().unwrap()),
     };
@@ -207,6 +208,7 @@ async fn regions_and_nodes_come_and_go() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(gateway.clone().serve(Door {
+        placeholders: None,
         listener,
         region: None,
     }));

@@ -257,7 +257,6 @@ async fn repeat_in_cluster(
     if action != "CreateAccessKey" {
         return Ok(None);
     }
-    context.front.note_issued(&ours).await?;
     pair_access_keys(context, &ours, theirs).await.map(Some)
 }
 

@@ -38,13 +38,6 @@ pub(super) async fn relay(mut relay: Relay<'_>) -> Result<Response<Bytes>> {
     let (Some(context), Ok(input)) = (relay.context().await, parse_json(&relay.body)) else {
         return relay.send().await;
     };
-    // A drop-in's nodes would accept this name, as those of a twin do.
-    if relay.front.is_drop_in()
-        && operation == "CreateAlias"
-        && input.text("AliasName").starts_with("alias/aws/")
-    {
-        return Err(Error::client("NotAuthorizedException", ""));
-    }
     let mut stand_in = None;
     // An emulator takes no id, so the cluster takes the emulator's. That needs a new signature.
     if operation == "CreateKey"

@@ -64,6 +64,7 @@ class Cluster:
         self.regions = tuple(regions)
         self.services = services
         self.drop_in = drop_in or bool(emulator)
+        self.has_emulator = bool(services or emulator)
         self.meridian = binary.find(meridian)
         self.data_dir = tempfile.mkdtemp(prefix="meridian-")
         self._keep = keep

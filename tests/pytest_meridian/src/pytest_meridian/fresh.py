@@ -12,11 +12,12 @@ from pytest_meridian.chaos import Chaos
 from pytest_meridian.cluster import Cluster
 
 DEFAULT_ACCOUNT = "123456789012"
-# Fewer Regions make a reset faster, but a single Region needs ten seconds to admit a second.
+# Fewer Regions make a reset faster. Others are added on demand.
 INITIAL_REGIONS = ("us-east-1", "us-west-2")
 SERVICES = ("kms", "iam", "sts", "cloudtrail")
 SECRET = "test"
-# An account id, or a key that IAM or STS has issued. Everything else is a placeholder such as "testing".
+# An account id, or a key that IAM or STS has issued. Everything else is a placeholder such as "testing". These are
+# replaced here, and not by the gateway, because each test may have another account.
 KNOWN_KEY = re.compile(r"\d{12}|A[KS]IA\w+(?<!EXAMPLE)")
 OTHER_CREDENTIALS = ("AWS_PROFILE", "AWS_DEFAULT_PROFILE", "AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN")
 
@@ -49,7 +50,7 @@ class FreshKms:
         self.account = account
         self.cluster = shared.take()
         self._key = account
-        if self.cluster.drop_in and account == DEFAULT_ACCOUNT:
+        if self.cluster.drop_in and self.cluster.has_emulator and account == DEFAULT_ACCOUNT:
             self._key = "test"
             self.account = self.cluster.client(None, "sts", aws_access_key_id="test").get_caller_identity()["Account"]
         self.cluster.credentials["aws_access_key_id"] = self._key
@@ -71,7 +72,7 @@ class FreshKms:
         """Also covers clients with placeholder credentials, and sessions from before the test."""
 
         def create(session: botocore.session.Session, service_name: str, *arguments: Any, **options: Any) -> Any:
-            if service_name in SERVICES or self.cluster.services or self.cluster.drop_in:
+            if service_name in SERVICES or self.cluster.has_emulator:
                 options["endpoint_url"] = options.get("endpoint_url") or self.cluster.endpoint
                 key = options.get("aws_access_key_id") or getattr(session.get_credentials(), "access_key", "")
                 if not KNOWN_KEY.fullmatch(key):

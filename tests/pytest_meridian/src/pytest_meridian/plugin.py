@@ -13,7 +13,7 @@ from pytest_meridian.fresh import DEFAULT_ACCOUNT, INITIAL_REGIONS, FreshKms, Re
 from pytest_meridian.under_faults import SELECTION, UnderFaults
 
 SWITCHES = {
-    "drop-in": "accept any credentials, as the emulator does, and reset both together",
+    "drop-in": "accept any credentials, as emulators do, and reset the emulator with the cluster",
     "strict": "refuse reads from the emulator whose keys cannot be checked",
 }
 
@@ -48,7 +48,7 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(UnderFaults(config))
     elif config.getoption("--meridian-faults"):
         asked = _asked_for(config)
-        default = None if asked["emulator"] or asked["drop_in"] else DEFAULT_ACCOUNT
+        default = None if asked["emulator"] or (asked["drop_in"] and asked.get("services")) else DEFAULT_ACCOUNT
         asked["account"] = config.getoption("--meridian-account") or config.getini("meridian_account") or default
         flags = [f"--{name}={asked[name]}" for name in ("account", "services", "emulator") if asked.get(name)]
         flags += [f"--{name}" for name in SWITCHES if asked[name.replace("-", "_")]]

@@ -1,0 +1,241 @@
+//! `meridian local emulate`: a throwaway drop-in with the conventions of LocalStack and local-kms.
+
+use clap::Args;
+use kms_os::{say, say_err, system::OsEntropy};
+use kms_types::AccountId;
+use meridian_services::{Leniency, Placeholders};
+use std::{
+    env,
+    net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use super::{
+    flags::DATA_DIR_VARIABLE,
+    serving::warn_if_trusting,
+    signals::{Hangup, Signals},
+};
+use crate::{
+    control_api::{self, Access},
+    conventions::{EmulationPlan, EmulatorStatus, HookRunner, HookStage},
+    credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
+    error::{ClusterError, Error, SpecError, io_error},
+    gateway::extra_door,
+    generate, identities,
+    layout::{Cluster, DataDir, loopback, this_machine},
+    links::Carriage,
+    ports,
+    probe::Probe,
+    running::{self, Running},
+    seed::Seed,
+    spec::ClusterSpec,
+    supervisor::Restart,
+    user_command::Environment,
+};
+
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
+
+pub(super) const EXAMPLES: &str = "Examples:
+  meridian local emulate                              LocalStack's KMS on 4566, and local-kms on 8080
+  KMS_SEED_PATH=seed.yaml meridian local emulate      with the keys of a local-kms seed
+  meridian local emulate --init-dir init              runs the hooks in init/ready.d
+  SERVICES=kms,s3 meridian local emulate              starts moto_server for S3
+
+Each start is empty, and the keys are deleted at the end. docs/test/emulators.md lists the variables.";
+
+/// Flags of `local emulate`.
+#[derive(Debug, Args)]
+pub struct EmulateArgs {
+    /// Listen on all addresses, so that anybody who reaches them can use and delete the keys. For
+    /// containers.
+    #[arg(long)]
+    drop_in_remote: bool,
+    /// The directory with the hooks' `boot.d`, `start.d`, `ready.d` and `shutdown.d` [default:
+    /// /etc/localstack/init].
+    #[arg(long, value_name = "DIR")]
+    init_dir: Option<PathBuf>,
+    /// Let hooks use the AWS credentials and profiles of this environment, instead of `test`.
+    #[arg(long)]
+    keep_aws_config: bool,
+    /// An empty directory for the cluster [default: a temporary one].
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Start nothing. Exit with 0 if the one with these variables serves and has run its hooks.
+    #[arg(long)]
+    check: bool,
+}
+
+pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
+    let variable = |name: &str| Some(env::var_os(name)?.to_string_lossy().into_owned());
+    let plan = EmulationPlan::new(&variable, |path| path.try_exists().unwrap_or(true))?;
+    let address = if args.drop_in_remote {
+        plan.address
+    } else {
+        this_machine()
+    };
+    if args.check {
+        return check(&plan, address).await;
+    }
+    let mut signals = Signals::new(Hangup::Stops)?;
+    Access::chosen_token()?;
+    check_ports(&plan, address)?;
+    for warning in &plan.warnings {
+        say_err!("meridian: warning: {warning}");
+    }
+    let scratch = tempfile::tempdir().map_err(io_error("write to", &env::temp_dir()))?;
+    let dir = DataDir::new(args.data_dir.as_deref().unwrap_or(scratch.path()))?;
+    let spec = ClusterSpec {
+        regions: plan.regions.clone(),
+        nodes: vec![1],
+        gateway: plan.localstack_ports.first().copied(),
+        services: plan.emulator.clone(),
+        ..ClusterSpec::default()
+    };
+    let mut cluster = generate::create(&dir, &spec, &mut OsEntropy)?;
+    cluster.serving.listen = Some(address).filter(|it| !it.is_loopback());
+    cluster.serving.trusts_remote = cluster.serving.is_open();
+    cluster.serving.account = Some(AccountId::LOCAL);
+    cluster.save(&dir)?;
+    warn_if_trusting(&cluster);
+    let hooks = hook_runner(args, &plan, &dir, &cluster);
+
+    let mut running = None;
+    let result = tokio::select! {
+    result = serve(args, &plan, &hooks, (&dir, cluster), &mut running) => result,
+    () = signals.any() => Ok(()),
+    };
+    if let Some(running) = running {
+        // A second signal ends a hook that hangs.
+        tokio::select! {
+        () = hooks.run(HookStage::Shutdown) => {}
+        () = signals.any() => {}
+        }
+        running.kill().await;
+    }
+    result.and(Cluster::open(&dir).and_then(|now| generate::wipe(&dir, &now)))
+}
+
+/// Returns after `local down`. The cluster goes into `slot`, which outlives a cancellation.
+async fn serve(
+    args: &EmulateArgs,
+    plan: &EmulationPlan,
+    hooks: &HookRunner,
+    (dir, cluster): (&DataDir, Cluster),
+    slot: &mut Option<Running>,
+) -> Result<(), Error> {
+    let seed = plan.local_kms.seed.as_deref().map(Seed::read).transpose()?;
+    let found = hooks.discover(
+        args.init_dir
+            .as_deref()
+            .unwrap_or(Path::new("/etc/localstack/init")),
+    )?;
+    if args.init_dir.is_some() && found == 0 {
+        say_err!("meridian: warning: --init-dir has no hooks; they belong in its `ready.d`");
+    }
+    hooks.run(HookStage::Boot).await;
+    hooks.run(HookStage::Start).await;
+
+    let status = Some(hooks.status.clone());
+    let running = slot.insert(
+        running::start_with_status(dir, cluster, Restart::Backoff, Carriage::Supervisor, status)
+            .await?,
+    );
+    let cluster = running.cluster.clone();
+    let place = |port| SocketAddr::new(cluster.serving.address(), port);
+    let _control_api = control_api::start(dir, plan.control_port.map_or(loopback(0), place))?;
+    for port in plan.localstack_ports.iter().skip(1) {
+        running.serve(extra_door(place(*port), None)?);
+    }
+    running.serves(START_TIMEOUT, |_| {}).await?;
+    identities::everywhere(dir, &cluster, START_TIMEOUT).await?;
+
+    let account = plan.local_kms.account.to_string();
+    let region = &plan.local_kms.region;
+    if let Some(seed) = seed {
+        // A seed's keys go to the first Region.
+        let mut reordered = Cluster::clone(&cluster);
+        reordered.regions.sort_by_key(|it| it.name != *region);
+        seed.apply_as(&account, dir, &reordered).await?;
+    }
+    // Only now, because the clients of local-kms take an open port to mean that the keys exist.
+    if let Some(port) = plan.local_kms_port() {
+        let pinned = cluster.placeholders().map(|it| Placeholders {
+            key_id: account,
+            region: region.clone(),
+            leniency: Leniency::Pinned,
+            ..it
+        });
+        running.serve(extra_door(place(port), pinned)?);
+        say!("Local KMS started on {}", place(port));
+    }
+    hooks.status.note_seeded();
+    say!(
+        "Meridian serves all Regions on {}, with --data-dir {}",
+        place(cluster.gateway),
+        dir.root().display()
+    );
+    hooks.run(HookStage::Ready).await;
+    say!("Ready.");
+    running.stopping().cancelled().await;
+    Ok(())
+}
+
+fn hook_runner(
+    args: &EmulateArgs,
+    plan: &EmulationPlan,
+    dir: &DataDir,
+    cluster: &Cluster,
+) -> HookRunner {
+    let endpoint = cluster.endpoint();
+    let region = plan.regions.first().map_or("", |it| it.as_str());
+    let mut environment = Environment::new(&endpoint, region, (ACCESS_KEY_ID, SECRET_ACCESS_KEY));
+    environment.add_services(&endpoint);
+    environment.set(DATA_DIR_VARIABLE, &dir.root().to_string_lossy());
+    HookRunner {
+        status: EmulatorStatus::starting(plan),
+        endpoint,
+        isolation: (!args.keep_aws_config).then_some(environment),
+    }
+}
+
+/// Names the variable that moves a port, where the usual errors would name flags of `local up`.
+fn check_ports(plan: &EmulationPlan, address: IpAddr) -> Result<(), SpecError> {
+    let wanted = plan
+        .localstack_ports
+        .iter()
+        .map(|port| ("GATEWAY_LISTEN", *port))
+        .chain(plan.local_kms_port().map(|port| ("PORT", port)))
+        .chain(
+            plan.control_port
+                .map(|port| ("MERIDIAN_CONTROL_PORT", port)),
+        );
+    let bind = |(name, port): (_, u16)| {
+        ports::listen(SocketAddr::new(address, port)).map_err(|error| SpecError::Variable {
+            name,
+            value: port.to_string(),
+            reason: format!("{error}; set this variable to another port"),
+        })
+    };
+    wanted.map(bind).collect::<Result<Vec<_>, _>>().map(drop)
+}
+
+async fn check(plan: &EmulationPlan, address: IpAddr) -> Result<(), Error> {
+    let address = if address.is_unspecified() {
+        this_machine()
+    } else {
+        address
+    };
+    let place = SocketAddr::new(
+        address,
+        *plan
+            .localstack_ports
+            .first()
+            .unwrap_or(&plan.local_kms.port),
+    );
+    match Probe::new().ready(place, CHECK_TIMEOUT).await {
+        Some(true) => Ok(()),
+        _ => Err(ClusterError::NotReady(place).into()),
+    }
+}

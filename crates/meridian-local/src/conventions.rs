@@ -1,0 +1,12 @@
+//! The conventions of the LocalStack and local-kms containers, which `local emulate` follows.
+
+mod hooks;
+mod status;
+mod variables;
+
+pub(crate) use hooks::{HookRunner, HookStage};
+pub(crate) use status::{EmulatorStatus, plain_response};
+pub(crate) use variables::EmulationPlan;
+
+/// The services that need no emulator.
+const OWN_SERVICES: [&str; 4] = ["cloudtrail", "iam", "kms", "sts"];

@@ -1,0 +1,235 @@
+//! Finds and runs LocalStack's init hooks.
+
+use kms_os::{file, say, say_err, table::escape_text};
+use serde::Serialize;
+use std::{
+    fs,
+    io::{self, Write},
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    process::Stdio,
+    sync::Arc,
+};
+use tokio::process::Command;
+use walkdir::WalkDir;
+
+use super::EmulatorStatus;
+use crate::{
+    error::{Error, io_error},
+    user_command::Environment,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub(crate) enum HookStage {
+    Boot,
+    Start,
+    Ready,
+    Shutdown,
+}
+
+/// One script, as the init routes show it.
+#[derive(Clone, Serialize)]
+pub(super) struct Hook {
+    pub(super) stage: HookStage,
+    name: String,
+    state: HookState,
+    #[serde(skip)]
+    path: PathBuf,
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+enum HookState {
+    Unknown,
+    Running,
+    Successful,
+    Error,
+}
+
+/// Runs the hooks of one start, and records their states.
+pub(crate) struct HookRunner {
+    pub(crate) status: Arc<EmulatorStatus>,
+    pub(crate) endpoint: String,
+    /// Keeps hooks from the user's own AWS credentials. A container has none to protect.
+    pub(crate) isolation: Option<Environment>,
+}
+
+impl HookStage {
+    pub(super) const ALL: [Self; 4] = [Self::Boot, Self::Start, Self::Ready, Self::Shutdown];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Boot => "boot",
+            Self::Start => "start",
+            Self::Ready => "ready",
+            Self::Shutdown => "shutdown",
+        }
+    }
+}
+
+impl HookRunner {
+    /// Lists the hooks under `root`, which need not exist, and returns their number.
+    pub(crate) fn discover(&self, root: &Path) -> Result<usize, Error> {
+        for stage in HookStage::ALL {
+            let directory = root.join(format!("{}.d", stage.name()));
+            for path in scripts_in(&directory).map_err(io_error("read", &directory))? {
+                let name = path
+                    .file_name()
+                    .unwrap_or_default()
+                    .to_string_lossy()
+                    .into_owned();
+                self.status.progress().hooks.push(Hook {
+                    stage,
+                    name,
+                    state: HookState::Unknown,
+                    path,
+                });
+            }
+        }
+        Ok(self.status.progress().hooks.len())
+    }
+
+    /// A hook that fails does not stop the others, because projects rely on that.
+    pub(crate) async fn run(&self, stage: HookStage) {
+        let hooks = self.status.progress().hooks.clone();
+        for (index, hook) in hooks.iter().enumerate().filter(|(_, it)| it.stage == stage) {
+            let set_state = |state| {
+                if let Some(hook) = self.status.progress().hooks.get_mut(index) {
+                    hook.state = state;
+                }
+            };
+            // Testcontainers takes this word, anywhere in the log, for the end of the start.
+            let name = escape_text(&hook.path.to_string_lossy()).replace("Ready", "ready");
+            say!("running {name}");
+            set_state(HookState::Running);
+            match self.execute(&hook.path).await {
+                Ok(()) => set_state(HookState::Successful),
+                Err(error) => {
+                    say_err!("meridian: the hook {name} failed: {error}");
+                    set_state(HookState::Error);
+                }
+            }
+        }
+        self.status.progress().completed.insert(stage);
+    }
+
+    async fn execute(&self, path: &Path) -> io::Result<()> {
+        let mut copy = tempfile::NamedTempFile::new()?;
+        let mut command = command_for(path, &mut copy)?;
+        if let Some(environment) = &self.isolation {
+            environment.apply(&mut command);
+        }
+        let status = command
+            .env("AWS_ENDPOINT_URL", &self.endpoint)
+            .env(
+                "LOCALSTACK_HOST",
+                self.endpoint.trim_start_matches("http://"),
+            )
+            .stdin(Stdio::null())
+            .kill_on_drop(true)
+            .status()
+            .await?;
+        match status.success() {
+            true => Ok(()),
+            false => Err(io::Error::other(status.to_string())),
+        }
+    }
+}
+
+/// Sorts by name, with the files of a directory before its subdirectories, as LocalStack does.
+fn scripts_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut scripts = Vec::new();
+    if !directory.try_exists()? {
+        return Ok(scripts);
+    }
+    let walk = WalkDir::new(directory)
+        .sort_by_key(|it| (it.file_type().is_dir(), it.file_name().to_owned()));
+    // Kubernetes mounts each file of a ConfigMap a second time, under such a name.
+    for entry in walk
+        .into_iter()
+        .filter_entry(|it| !it.file_name().to_string_lossy().starts_with(".."))
+    {
+        let path = entry?.into_path();
+        // Includes directories, which then fail visibly: Docker mounts one for a missing file.
+        if has_extension(&path, "sh") || has_extension(&path, "py") {
+            scripts.push(path);
+        }
+    }
+    Ok(scripts)
+}
+
+fn has_extension(path: &Path, extension: &str) -> bool {
+    path.extension()
+        .is_some_and(|it| it.eq_ignore_ascii_case(extension))
+}
+
+/// A checkout on Windows gives scripts CRLF and no execute bit. Those run from a clean `copy`.
+fn command_for(path: &Path, copy: &mut tempfile::NamedTempFile) -> io::Result<Command> {
+    if has_extension(path, "py") {
+        let mut command = Command::new("python3");
+        command.arg(path);
+        return Ok(command);
+    }
+    let bytes = file::read(path)?;
+    let original = String::from_utf8_lossy(&bytes);
+    let text = original
+        .trim_start_matches('\u{feff}')
+        .replace("\r\n", "\n");
+    let interpreter = text.lines().next().and_then(|line| line.strip_prefix("#!"));
+    if text == original
+        && interpreter.is_some()
+        && fs::metadata(path)?.permissions().mode() & 0o111 != 0
+    {
+        return Ok(Command::new(path));
+    }
+    copy.write_all(text.as_bytes())?;
+    let mut words = interpreter.unwrap_or_default().split_whitespace();
+    let mut command = Command::new(words.next().unwrap_or("bash"));
+    // Sourced, so that `$0` still leads to the files beside the script.
+    let source = format!(". {}", shell_words::quote(&copy.path().to_string_lossy()));
+    command.args(words).args(["-c", &source]).arg(path);
+    Ok(command)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn hooks_run_in_order_in_any_ordinary_spelling_and_after_a_failure() {
+        let root = tempfile::tempdir().unwrap();
+        let log = root.path().join("log");
+        let line = format!("basename \"$0\" >>{}", log.display());
+        for (name, text) in [
+            ("a/5.sh", line.clone()),
+            (
+                "b1.sh",
+                format!("\u{feff}#!/usr/bin/env bash\r\n{line}\r\n"),
+            ),
+            ("b2.sh", format!("#!/bin/sh -e\nfalse\n{line}\n")),
+            ("c 3.SH", format!("#!/bin/sh\n{line}\n")),
+            ("..data/b1.sh", line.clone()),
+            ("notes.txt", line.clone()),
+        ] {
+            let path = root.path().join("ready.d").join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        let runner = HookRunner {
+            status: EmulatorStatus::without_hooks(),
+            endpoint: String::new(),
+            isolation: None,
+        };
+        runner.discover(root.path()).unwrap();
+        runner.run(HookStage::Ready).await;
+        assert_eq!(fs::read_to_string(log).unwrap(), "b1.sh\nc 3.SH\n5.sh\n");
+        let hooks = &runner.status.progress().hooks;
+        let failed: Vec<_> = hooks
+            .iter()
+            .filter(|it| it.state != HookState::Successful)
+            .map(|it| &it.name)
+            .collect();
+        assert_eq!(failed, ["b2.sh"]);
+    }
+}

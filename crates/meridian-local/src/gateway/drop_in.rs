@@ -1,0 +1,95 @@
+//! The gateway under `--drop-in`: placeholder credentials, and the routes that test harnesses poll.
+
+use bytes::Bytes;
+use http::{Method, Request, Response, StatusCode, request::Parts};
+use kms_types::Region;
+use meridian_services::{
+    Error, Leniency, Placeholders, check_drop_in, error_response, is_for_emulator, is_for_resource,
+    service_of,
+};
+use std::sync::Arc;
+
+use super::{Gateway, route, strangers::Client};
+use crate::{
+    conventions::plain_response,
+    credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
+    layout::Cluster,
+};
+
+impl Cluster {
+    /// Returns `None` unless the cluster is a drop-in.
+    pub fn placeholders(&self) -> Option<Placeholders> {
+        let has_front = self.serving.has_drop_in_front();
+        self.serving.emulator.drop_in.then_some(Placeholders {
+            key_id: ACCESS_KEY_ID.to_owned(),
+            secret: SECRET_ACCESS_KEY,
+            region: self.data_regions().next()?.name.clone(),
+            leniency: if has_front {
+                Leniency::Unsigned
+            } else {
+                Leniency::All
+            },
+            // An emulator issues access keys too.
+            are_issued_keys_marked: self.serving.marks_access_keys && !has_front,
+        })
+    }
+}
+
+impl Gateway {
+    /// Returns the placeholders of the main port, or of a Region's own.
+    pub(super) fn placeholders_in(&self, region: Option<&Region>) -> Option<Placeholders> {
+        let placeholders = self.placeholders.clone()?;
+        Some(Placeholders {
+            region: region.unwrap_or(&placeholders.region).clone(),
+            ..placeholders
+        })
+    }
+
+    /// Serves the health and init routes, and notes which services the other requests use.
+    pub(super) fn status_response(&self, head: &Parts) -> Option<Response<Bytes>> {
+        let status = self.status.get()?;
+        if let Some(service) = service_of(head) {
+            if !route::is_own_client(&head.headers) {
+                status.note_use(&service);
+            }
+            return None;
+        }
+        if ![Method::GET, Method::HEAD].contains(&head.method) || is_for_resource(head) {
+            return None;
+        }
+        let placeholders = head.extensions.get::<Arc<Placeholders>>()?;
+        // local-kms has no health route, so some harnesses wait for this status.
+        if placeholders.leniency == Leniency::Pinned && head.uri.path() == "/" {
+            return Some(plain_response(StatusCode::METHOD_NOT_ALLOWED));
+        }
+        // A test that has killed one Region of several must not make its container unhealthy.
+        let serves =
+            self.restarting.try_read().is_ok() && self.pools().values().any(|it| !it.is_down());
+        status.respond(&head.uri, serves)
+    }
+}
+
+/// Returns the request that the nodes are to get. The error is the response for the client.
+pub(super) fn admit(
+    request: Request<Bytes>,
+    client: Client,
+) -> Result<Request<Bytes>, Box<Response<Bytes>>> {
+    let Some(placeholders) = request.extensions().get::<Arc<Placeholders>>().cloned() else {
+        return Ok(request);
+    };
+    let (head, body) = request.into_parts();
+    let refuse = |error| Box::new(error_response(&head, error));
+    // A front would have taken this request.
+    if let Some(service) = service_of(&head).filter(|_| is_for_emulator(&head)) {
+        let message = format!(
+            "Meridian needs an emulator for {service}. List it in SERVICES for the container, or \
+             pass --emulator moto_server to `meridian local up`."
+        );
+        return Err(refuse(Error::api(501, "NotImplemented", message)));
+    }
+    check_drop_in(&head, &body).map_err(refuse)?;
+    match client.is_trusted {
+        true => placeholders.replace(head.clone(), body).map_err(refuse),
+        false => Ok(Request::from_parts(head, body)),
+    }
+}

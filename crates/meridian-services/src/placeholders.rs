@@ -1,0 +1,314 @@
+//! Accepts the made-up credentials and Region names of programs that were written for an emulator,
+//! by signing their requests again. Nodes verify every signature, and have no such mode.
+
+use bytes::Bytes;
+use http::{HeaderMap, Request, request::Parts};
+use kms_os::system::now;
+use kms_sigv4::{PathForm, SigningContext, sign_request};
+use kms_types::{AccountId, LOCAL_KEY_MARK, Region, percent};
+
+use crate::{
+    call::remove_query_signature,
+    context::parse_json,
+    error::{Error, Result},
+    headers::HeadersExt,
+    json::JsonExt,
+    protocol::{Credential, is_kms, target},
+};
+
+/// The one development credential whose secret is its own id.
+const SECOND_KEY: &str = "second";
+
+/// Says what stands in for placeholders.
+#[derive(Clone)]
+pub struct Placeholders {
+    /// The development access key of a caller whose own is made up or absent.
+    pub key_id: String,
+    /// The secret of the development access keys.
+    pub secret: &'static str,
+    /// The Region of a request whose own is absent, or not named like a Region.
+    pub region: Region,
+    /// The requests that are signed again.
+    pub leniency: Leniency,
+    /// If `false`, any id that looks like an access key may be one that was issued and deleted.
+    pub are_issued_keys_marked: bool,
+}
+
+/// The requests that [`Placeholders`] applies to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Leniency {
+    /// Those that are signed for a Region.
+    Signed,
+    /// Those without a credential. An emulator's front gives the others their caller.
+    Unsigned,
+    /// All of them.
+    All,
+    /// All of them, whatever account and Region they name, as local-kms does.
+    Pinned,
+}
+
+/// The meaning of an access key id, as far as its text shows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum KeyKind {
+    /// A local cluster has issued it. It may have been deleted since.
+    Issued,
+    /// It may come from AWS, an emulator or an earlier release, or be made up.
+    Unmarked,
+    /// A development credential with an identity of its own, such as that of a service.
+    Named,
+    Account(AccountId),
+    Placeholder,
+}
+
+impl KeyKind {
+    pub(crate) fn of(id: &str) -> Self {
+        let random_part = id.strip_prefix("AKIA").or(id.strip_prefix("ASIA"));
+        match random_part.filter(|it| it.len() == 16) {
+            Some(it) if it.starts_with(LOCAL_KEY_MARK) => Self::Issued,
+            Some(it) if !it.ends_with("EXAMPLE") => Self::Unmarked,
+            _ if id.ends_with(".amazonaws.com")
+                || [SECOND_KEY, "meridian-data-check"].contains(&id) =>
+            {
+                Self::Named
+            }
+            _ => id.parse().map_or(Self::Placeholder, Self::Account),
+        }
+    }
+}
+
+impl Placeholders {
+    /// Signs a request for KMS, IAM, STS or CloudTrail again, unless its credential was issued.
+    pub fn replace(&self, mut head: Parts, body: Bytes) -> Result<Request<Bytes>> {
+        let Some(credential) = self.substitute(&head) else {
+            return Ok(Request::from_parts(head, body));
+        };
+        // Hand-written requests, such as health checks with curl or nc, get these two wrong.
+        if is_kms(&head) {
+            head.headers
+                .set("content-type", "application/x-amz-json-1.1")?;
+        }
+        if !head.headers.contains_key("host") {
+            head.headers.set("host", "localhost")?;
+        }
+        let secret = if credential.id == SECOND_KEY {
+            SECOND_KEY
+        } else {
+            self.secret
+        };
+        let mut request = Request::from_parts(head, body);
+        sign_again(
+            &mut request,
+            (&credential.id, secret),
+            &credential.region,
+            &credential.service,
+        )?;
+        Ok(request)
+    }
+
+    fn substitute(&self, head: &Parts) -> Option<Credential> {
+        // A link or a form can set neither header, and not every browser says where it came from.
+        let is_from_program = is_kms(head) || head.headers.contains_key("authorization");
+        if !is_from_program || is_from_web_page(&head.headers) || self.names_issued_key(head) {
+            return None;
+        }
+        let given = Credential::of(head);
+        let region = given
+            .as_ref()
+            .and_then(|it| it.region.parse::<Region>().ok());
+        let applies = match self.leniency {
+            Leniency::Signed => region.is_some(),
+            Leniency::Unsigned => given.is_none(),
+            Leniency::All | Leniency::Pinned => true,
+        };
+        let id = given.as_ref().map_or("", |it| &it.id);
+        let is_pinned = self.leniency == Leniency::Pinned;
+        let keeps_id = match KeyKind::of(id) {
+            KeyKind::Named => true,
+            KeyKind::Account(_) => !is_pinned,
+            _ => id == "test" && !is_pinned,
+        };
+        applies.then_some(Credential {
+            id: if keeps_id { id } else { &self.key_id }.to_owned(),
+            region: region
+                .as_ref()
+                .filter(|_| !is_pinned)
+                .unwrap_or(&self.region)
+                .to_string(),
+            service: if is_kms(head) {
+                "kms".to_owned()
+            } else {
+                given?.service
+            },
+            token: None,
+        })
+    }
+
+    /// Looks at every word, so that a signature of another version does not make a user the root.
+    fn names_issued_key(&self, head: &Parts) -> bool {
+        let headers = head.headers.get_all("authorization").into_iter();
+        let mut texts = headers
+            .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+            .chain(head.uri.query().map(percent::decode_lossy));
+        let is_issued = |word: &str| match KeyKind::of(word) {
+            KeyKind::Unmarked => !self.are_issued_keys_marked,
+            kind => kind == KeyKind::Issued,
+        };
+        texts.any(|text| {
+            text.split(|c: char| !c.is_ascii_alphanumeric())
+                .any(is_issued)
+        })
+    }
+}
+
+/// Returns whether a browser has sent the request.
+pub fn is_from_web_page(headers: &HeaderMap) -> bool {
+    headers.contains_key("origin") || headers.contains_key("sec-fetch-site")
+}
+
+/// Refuses the requests for the cluster's own services that a drop-in must not pass on.
+pub fn check_drop_in(head: &Parts, body: &[u8]) -> Result<()> {
+    if is_from_web_page(&head.headers) && (is_kms(head) || Credential::of(head).is_some()) {
+        let message = "A drop-in accepts no requests from web pages. Send no Origin or Sec-Fetch-Site header.";
+        return Err(Error::api(403, "AccessDeniedException", message));
+    }
+    // Its nodes would accept this name, as those of a twin do.
+    if target(head) == "TrentService.CreateAlias"
+        && parse_json(body).is_ok_and(|it| it.text("AliasName").starts_with("alias/aws/"))
+    {
+        return Err(Error::client("NotAuthorizedException", ""));
+    }
+    Ok(())
+}
+
+/// Replaces the signature of a request.
+pub fn sign_again(
+    request: &mut Request<Bytes>,
+    (id, secret): (&str, &str),
+    region: &str,
+    service: &str,
+) -> Result<()> {
+    let context = SigningContext {
+        region: region.to_owned(),
+        service: service.to_owned(),
+        time: now(),
+        path_form: PathForm::Normalized,
+    };
+    let mut headers = std::mem::take(request.headers_mut());
+    if let Some(host) = request.uri().authority() {
+        headers.set("host", host.as_str())?;
+    }
+    remove_query_signature(request.uri_mut())?;
+    headers.extract(|name| matches!(name, "x-amz-security-token" | "x-amz-content-sha256"));
+    // Other headers may change on the way to a node.
+    let signed: HeaderMap = headers.extract(|name| {
+        matches!(name, "host" | "content-type")
+            || name.starts_with("x-amz-")
+            || name.starts_with("x-meridian-")
+    });
+    *request.headers_mut() = signed;
+    let result = sign_request(request, id, secret, &context);
+    headers.extend(std::mem::take(request.headers_mut()));
+    *request.headers_mut() = headers;
+    result.map_err(Error::internal)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ISSUED: &str = "AKIAMRDNABCDEFGHIJKL";
+    const FOREIGN: &str = "AKIAABCDEFGHIJKLMNOP";
+
+    fn scope(id: &str, region: &str) -> String {
+        format!("AWS4-HMAC-SHA256 Credential={id}/20270101/{region}/kms/aws4_request, Signature=0")
+    }
+
+    fn signer(
+        leniency: Leniency,
+        is_marked: bool,
+        request: http::request::Builder,
+    ) -> Option<String> {
+        let placeholders = Placeholders {
+            key_id: "root".into(),
+            secret: "test",
+            region: "eu-west-2".parse().unwrap(),
+            leniency,
+            are_issued_keys_marked: is_marked,
+        };
+        let credential = placeholders.substitute(&request.body(()).unwrap().into_parts().0)?;
+        Some(format!("{} {}", credential.id, credential.region))
+    }
+
+    fn kms() -> http::request::Builder {
+        Request::post("/").header("x-amz-target", "TrentService.ListKeys")
+    }
+
+    #[test]
+    fn each_leniency_gives_its_caller_and_region() {
+        use Leniency::{All, Pinned, Signed, Unsigned};
+        let default = Some("root eu-west-2");
+        for (leniency, id, region, expected) in [
+            (All, "dummy", "us-west-1", Some("root us-west-1")),
+            (All, "", "", default),
+            (All, FOREIGN, "local", default),
+            (All, "test", "local", Some("test eu-west-2")),
+            (All, "second", "us-west-1", Some("second us-west-1")),
+            (
+                All,
+                "444455556666",
+                "us-west-1",
+                Some("444455556666 us-west-1"),
+            ),
+            (Pinned, "444455556666", "us-west-1", default),
+            (Pinned, "test", "us-west-1", default),
+            (Signed, "dummy", "eu-west-2", default),
+            (Signed, "dummy", "local", None),
+            (Unsigned, "dummy", "us-west-1", None),
+        ] {
+            let request = kms().header("authorization", scope(id, region));
+            assert_eq!(
+                signer(leniency, true, request).as_deref(),
+                expected,
+                "{leniency:?} {id}"
+            );
+            assert_eq!(signer(leniency, true, kms()).is_none(), leniency == Signed);
+        }
+    }
+
+    #[test]
+    fn a_key_that_may_have_been_issued_is_never_replaced() {
+        for leniency in [
+            Leniency::Signed,
+            Leniency::Unsigned,
+            Leniency::All,
+            Leniency::Pinned,
+        ] {
+            for (id, is_marked) in [(ISSUED, true), (ISSUED, false), (FOREIGN, false)] {
+                for request in [
+                    kms().header("authorization", scope(id, "us-east-1")),
+                    kms().header("authorization", scope(id, "local")),
+                    kms().header("authorization", format!("AWS {id}:c2ln")),
+                    kms()
+                        .header("authorization", scope("dummy", "us-east-1"))
+                        .header("authorization", scope(id, "us-east-1")),
+                    kms().uri(format!(
+                        "/?X-Amz-Credential={id}%2F20270101%2Fkms%2Faws4_request"
+                    )),
+                ] {
+                    assert_eq!(signer(leniency, is_marked, request), None);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn nothing_that_a_web_page_can_send_is_signed() {
+        for request in [
+            kms().header("origin", "null"),
+            kms().header("sec-fetch-site", "same-origin"),
+            Request::get("/?Action=CreateUser&X-Amz-Credential=a/1/us-east-1/iam/aws4_request"),
+        ] {
+            assert_eq!(signer(Leniency::All, true, request), None);
+        }
+    }
+}

@@ -1,0 +1,117 @@
+"""`meridian local emulate`, with a second network namespace in the place of its container."""
+
+import contextlib
+import os
+import socket
+
+import pytest
+import urllib3
+
+from harness import daemons, network, programs
+from harness.cluster import wait_until
+from harness.emulator_projects import HOOK, KEY_ID, SEED
+from harness.services import Caller, fails
+
+pytestmark = pytest.mark.slow
+
+TOKEN = "0123456789abcdef"
+
+
+class Container:
+    def __init__(self, binary, home, host):
+        self.binary, self.home, self.host = binary, home, host
+        (home / "tmp").mkdir()
+
+    @contextlib.contextmanager
+    def run(self, *flags, log="log", **variables):
+        variables |= programs.environment(self.home) | {"TMPDIR": self.home / "tmp"}
+        env = ["env", "-i", *(f"{name}={value}" for name, value in variables.items())]
+        command = self.host.command(*env, self.binary, "local", "emulate", *flags)
+        with daemons.running(self.home / log, *command) as process:
+            yield process
+            process.terminate()
+            process.wait(60)
+
+    def is_healthy(self):
+        with self.run("--check", log="check") as process:
+            return process.wait(60) == 0
+
+    def log(self):
+        return (self.home / "log").read_text()
+
+    def wait_for(self, text):
+        wait_until(lambda: text in self.log(), f"{self.home}/log has `{text}`")
+
+    def url(self, port):
+        return f"http://{self.host.address}:{port}"
+
+    def get(self, port, path, **headers):
+        response = urllib3.PoolManager().request("GET", self.url(port) + path, headers=headers, retries=False)
+        return response.status, response.data.decode()
+
+
+@pytest.fixture
+def container(binary, tmp_path):
+    with network.isolated(tmp_path) as hosts:
+        yield Container(binary, tmp_path, hosts.add("kms"))
+
+
+def round_trip(kms, key):
+    ciphertext = kms.encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
+    result = kms.decrypt(CiphertextBlob=ciphertext)
+    assert result["Plaintext"] == b"kept"
+    return result["KeyId"]
+
+
+def test_both_conventions_are_served_to_another_machine(container, tmp_path):
+    os.mkfifo(tmp_path / "gate")
+    files = {
+        "seed.yaml": SEED,
+        "ready.d/1-Ready.sh": f"read <{tmp_path}/gate; exit 3",
+        "ready.d/2.sh": HOOK.replace("awslocal", "aws --region us-east-1"),
+        "shutdown.d/1.py": "print('goodbye')",
+    }
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(0o755)
+    variables = {"KMS_SEED_PATH": tmp_path / "seed.yaml", "MERIDIAN_CONTROL_TOKEN": TOKEN}
+    with container.run("--drop-in-remote", "--init-dir", tmp_path, **variables) as process:
+        container.wait_for("Local KMS started on 0.0.0.0:8080\n")
+        assert '"kms": "available"' in container.get(4566, "/_localstack/health")[1]
+        seeded = round_trip(Caller(container.url(8080), "9" * 12)("kms", "us-west-2"), "alias/orders")
+        assert seeded == f"arn:aws:kms:eu-west-2:111122223333:key/{KEY_ID}"
+        assert container.get(8080, "/")[0] == 405
+
+        assert '"completed": false' in container.get(4566, "/_localstack/init/ready")[1]
+        assert "Ready" not in container.log() and not container.is_healthy()
+        (tmp_path / "gate").write_text("\n")
+        container.wait_for("\nReady.\n")
+        ready = container.get(4566, "/_localstack/init/ready")[1]
+        assert all(it in ready for it in ('"completed": true', "ERROR", "SUCCESSFUL")) and container.is_healthy()
+        assert '"kms": "running"' in container.get(4566, "/_localstack/health")[1]
+
+        dummy = Caller(container.url(4566), "dummy", "dummy")
+        assert round_trip(dummy("kms"), "alias/orders") == f"arn:aws:kms:us-east-1:000000000000:key/{KEY_ID}"
+        with fails("NotImplemented", "SERVICES", 501):
+            dummy("s3").list_buckets()
+        assert container.get(7599, "/v1/status")[0] == 401
+        assert container.get(7599, "/v1/status", Authorization=f"Bearer {TOKEN}")[0] == 200
+    assert process.returncode == 0 and "goodbye" in container.log()
+    assert "warning: anybody" in container.log() and TOKEN not in container.log()
+    assert not list((tmp_path / "tmp").iterdir())
+
+
+def test_no_variable_opens_it_to_other_machines(container):
+    with container.run(GATEWAY_LISTEN="0.0.0.0:4566", MERIDIAN_CONTROL_TOKEN=TOKEN):
+        container.wait_for("Ready.")
+        for port in (4566, 8080, 7599):
+            with pytest.raises(ConnectionRefusedError):
+                socket.create_connection((container.host.address, port))
+
+
+def test_a_seed_that_cannot_be_honoured_ends_the_start(container, tmp_path):
+    (tmp_path / "seed.yaml").write_text(SEED.replace(KEY_ID, "my-key"))
+    with container.run(SEED_PATH=tmp_path / "seed.yaml") as process:
+        assert process.wait(60) != 0
+    assert "UUID" in container.log() and "started" not in container.log() and "Ready" not in container.log()
