@@ -141,6 +141,7 @@ PARTS = {
     + e2e("recover_again", "stored_recovery"),
     "e2e-install": e2e("install"),
     "e2e-installed": e2e("installed"),
+    "e2e-emulator-image": e2e("emulator_image"),
     "e2e-platforms": e2e("platforms"),
     "e2e-manual": e2e("manual_access", "manual_integrate", "manual_operate", "manual_testing"),
     "e2e-builds-program": [*e2e("manual_builds"), "-k", "readme or fips"],
