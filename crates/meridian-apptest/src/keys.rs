@@ -14,6 +14,7 @@ use crate::{
 };
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+const FIXING_TAGS: [&str; 3] = ["_custom_id_", "_custom_key_material_", "_emulator_id_"];
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Reaches the cluster's gateway without passing the proxy.
@@ -197,7 +198,12 @@ impl Keys {
         for copy in old.copies() {
             let policy = self.call_on(&copy, "GetKeyPolicy").await?;
             let tags = self.call_on(&copy, "ListResourceTags").await?;
-            let mut input = json!({ "Policy": policy.get("Policy"), "Tags": tags.get("Tags") });
+            // In CreateKey, these tags would ask for the old key's id or material.
+            let is_ordinary = |tag: &&Value| {
+                text(tag, "/TagKey").is_none_or(|name| !FIXING_TAGS.contains(&&*name))
+            };
+            let tags = Vec::from_iter(items(&tags, "Tags").iter().filter(is_ordinary));
+            let mut input = json!({ "Policy": policy.get("Policy"), "Tags": tags });
             let mut set = |name: &str, value: Value| {
                 input
                     .as_object_mut()
