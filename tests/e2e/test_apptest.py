@@ -88,6 +88,58 @@ def test_a_pass_warns_of_an_emptied_backup_and_of_an_untested_alias_move(binary,
     assert [text in output for text in ("none during an outage", "from before the move")] == [not is_careful] * 2
 
 
+def test_an_alias_moves_away_from_a_key_with_a_fixed_id(binary, tmp_path):
+    (tmp_path / "seed.toml").write_text('[[key]]\nid = "1234abcd-12ab-44cd-96ef-1234567890ab"\naliases = ["alias/a"]')
+    run(tmp_path, "--seed", "seed.toml", "--only", "alias-moved", "--", "sh", "-c", ENCRYPT, expect=0)
+
+
+def test_the_report_names_its_notes_and_puts_files_before_defaults(binary, tmp_path):
+    (tmp_path / "<b>").write_text("the previous output")
+    flags = [*SEED, *DENIED, "--only", "replicas", "--report-dir", "out"]
+    output = run(tmp_path, *flags, "--", "sh", "-c", f"echo text | {SEAL} -o - >'<b>'", expect=0)
+    verdict, warning, defaults, *_ = output.split("\n\n")
+    assert verdict.startswith("PASSED") and verdict.endswith("(notes: single-region-key; 1 warning)")
+    assert "deleted or emptied `<b>`" in warning
+    [line] = defaults.splitlines()[1:]
+    assert line.startswith("note single-region-key") and "MultiRegion=true" in line
+    page = "".join(Page((tmp_path / "out" / "report.html").read_text()).text)
+    assert page.index("notes: single-region-key") < page.index("emptied `<b>`") < page.index(line)
+
+
+@pytest.fixture
+def secret(tmp_path):
+    """A file of a checkout, which only a script in the sibling directory `api` names."""
+    for name in (".git", "api", "secrets"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "api" / "seal").write_text(f"cd ../secrets && {SEAL} s.yaml && mv s.yaml.encrypted s.yaml")
+    (tmp_path / "secrets" / "s.yaml").write_text("mine")
+    return tmp_path / "secrets" / "s.yaml"
+
+
+@pytest.mark.parametrize("flags", [[], ["--copy"], ["--in-place"]])
+def test_the_whole_repository_is_protected(binary, tmp_path, secret, flags):
+    named = tmp_path / "node_modules" / "package" / "named"
+    named.parent.mkdir(parents=True)
+    named.write_text("mine")
+    with (tmp_path / "node_modules" / "large").open("w") as large:
+        large.truncate(1 << 27)
+    program = ["sh", "-ec", 'echo lost >"$0"; sh seal; test -s "${0%package/named}large"', named]
+    report = run(tmp_path / "api", *SEED, *flags, "--only", "baseline", "--json", "--", *program, expect=0)
+    kept = {it["path"]: pathlib.Path(it["copy"]) for it in report["kept_files"]}
+    assert [kept.get(str(path), path).read_bytes() for path in (secret, named)] == [b"mine"] * 2
+    assert bool(kept) == ("--in-place" in flags) and report["changed_files"] == []
+
+
+def test_a_change_in_a_repository_that_is_too_large_is_named_with_its_keys(binary, tmp_path, secret):
+    with (tmp_path / "large").open("w") as large:
+        large.truncate(2 << 30)
+    report = run(tmp_path / "api", *SEED, "--copy", "--only", "baseline", "--json", "--", "sh", "seal", expect=0)
+    keys = pathlib.Path(report["keys"]).parent
+    assert report["changed_files"] == [{"path": str(secret), "keys": str(keys)}]
+    assert "is not protected" in report["warnings"][0] and str(secret) in report["warnings"][1]
+    assert (keys.parent / "changed.txt").read_text() == f"{secret}\n"
+
+
 def test_the_users_credentials_are_replaced(binary, tmp_path):
     real = {
         name: "real-credential"

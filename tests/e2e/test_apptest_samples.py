@@ -1,6 +1,7 @@
 """`meridian test` names the weakness of each sample program, and reports its corrected twin clean."""
 
 import json
+import shlex
 import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -131,25 +132,36 @@ def test_a_correct_program_is_reported_clean(binary, request, tmp_path, language
 @pytest.mark.parametrize("chore", some_now(list(CHORES), 4))
 def test_a_reported_bug_is_found_without_a_check_and_its_fix_passes(binary, tmp_path, chore):
     weakness, *runs = CHORES[chore]
-    pending = {"weak": runs, "fixed": runs}
+    only = [f"--only={run}" for run in runs]
+    code, report = examine_chore(tmp_path, chore, "weak", *only)
+    assert {finding["name"] for finding in report["findings"]} == {weakness}, json.dumps(report, indent=1)
+    assert code == (weakness in ("data-loss", "plaintext-leak"))
+    assert all(weakness in run["detail"] for run in report["runs"])
+    assert report["skipped"] == []
+    code, report = examine_chore(tmp_path, chore, "fixed", *only)
+    assert (code, report["findings"]) == (0, []), json.dumps(report, indent=1)
 
-    def case(variant):
-        code, report = examine_chore(tmp_path, chore, variant, *(f"--only={run}" for run in pending[variant]))
-        # On a busy machine, the search for a rare response can outlast the client's timeout.
-        timeouts = [run for run in report["skipped"] if "gave up" in run["reason"]]
-        require(len(timeouts) < len(pending[variant]), "a run meets its fault", excuse=timeouts)
-        if variant == "weak":
-            assert {finding["name"] for finding in report["findings"]} == {weakness}, json.dumps(report, indent=1)
-            assert code == (weakness in ("data-loss", "plaintext-leak"))
-            assert all(weakness in run["detail"] for run in report["runs"])
-            assert report["skipped"] == timeouts
-        else:
-            assert (code, report["findings"]) == (0, []), json.dumps(report, indent=1)
-        pending[variant] = [run["name"] for run in timeouts]
-        require(not timeouts, "every run meets its fault", excuse=timeouts)
 
-    until_judged(lambda: case("weak"))
-    until_judged(lambda: case("fixed"))
+def examine_signer(directory, variant, messages, run="signature-short-r"):
+    # The baseline passes, so the whole test would if the other run were skipped.
+    flags = ["--seed", programs.SAMPLES / "chores.toml", "--only=baseline", f"--only={run}"]
+    flags += ["--check", shlex.join(programs.python("signer.py", "check"))]
+    code, report = report_on(directory, programs.python("signer.py", variant, messages), *flags)
+    assert (report["skipped"], report["stopped"]) == ([], None), report
+    print(variant, messages, report["runs"][-1])
+    return code, report
+
+
+@pytest.mark.parametrize("messages", ["constant", pytest.param("unique", marks=pytest.mark.full)])
+@pytest.mark.parametrize("variant, expected", [("weak", 1), ("fixed", 0)])
+def test_a_signer_that_does_not_pad_fails_and_its_twin_passes(binary, tmp_path, variant, expected, messages):
+    def case():
+        code, report = examine_signer(tmp_path, variant, messages)
+        # Only for a new message does the search run while the program waits.
+        missed = [run for run in report["runs"] if run["verdict"] == "inconclusive" and messages == "unique"]
+        require(code == expected, f"it exits with {expected}: {report}", excuse=missed)
+
+    until_judged(case)
 
 
 @pytest.fixture
@@ -159,6 +171,14 @@ def busy_machine():
     for process in processes:
         process.kill()
         process.wait()
+
+
+@pytest.mark.full
+def test_a_signer_that_does_not_pad_never_passes_on_a_busy_machine(binary, tmp_path_factory, busy_machine):
+    cases = [(messages, f"signature-short-{part}") for messages in ("constant", "unique") for part in "rs"] * 5
+    with ThreadPoolExecutor(4) as pool:
+        tests = [pool.submit(examine_signer, tmp_path_factory.mktemp("signer"), "weak", *case) for case in cases]
+    assert {test.result()[0] for test in tests} in ({1}, {1, 3})
 
 
 @pytest.mark.full

@@ -8,12 +8,14 @@ use crate::{
     error::Error,
     files::{Isolation, sandbox::Checkpoint},
     job::{Job, require_correct, stopped},
-    judge::{Judgement, Reference, caveats, disclosure::SecretFinder, judge},
+    judge::{
+        Judgement, Reference, caveats, delivery::FaultDelivery, disclosure::SecretFinder, judge,
+    },
     progress, replicas,
     report::RunEntry,
-    run::Run,
+    run::{Ending, Run},
     scenario::Scenario,
-    trace::{Call, Outcome, operations},
+    trace::{Call, operations},
     weakness::Weakness,
 };
 
@@ -21,6 +23,8 @@ use crate::{
 pub(crate) const BASELINE: &str = "baseline";
 /// The name of the check that needs no run.
 pub(crate) const REPLICAS: &str = "replicas";
+/// How often a run is made whose fault comes too late for the program's timeout.
+const MAX_DELIVERY_ATTEMPTS: usize = 4;
 
 pub(crate) struct Examination<'j, 'a> {
     job: &'j mut Job<'a>,
@@ -166,6 +170,7 @@ impl<'j, 'a> Examination<'j, 'a> {
         scenario: &Scenario,
     ) -> Result<Result<RunEntry, Skipped>, Error> {
         let mut earlier: Option<Judgement> = None;
+        let mut attempts = 1;
         loop {
             self.job.reset(&scenario.name()).await?;
             match self.change_cluster(scenario).await {
@@ -180,8 +185,20 @@ impl<'j, 'a> Examination<'j, 'a> {
                 }
             }
             let run = self.run_under(scenario).await?;
-            let mut judgement = match self.judge(scenario, &run) {
+            let delivery = FaultDelivery::of(scenario, &run.calls, &self.reference.baseline.calls);
+            if delivery == FaultDelivery::Missed && attempts < MAX_DELIVERY_ATTEMPTS {
+                progress(&format!(
+                    "  Repeating {}, because its fault did not reach the program.",
+                    scenario.name()
+                ));
+                attempts += 1;
+                continue;
+            }
+            let mut judgement = match self.judge(scenario, &run, delivery) {
                 Ok(judgement) => judgement,
+                Err(why) if earlier.is_some() => {
+                    Judgement::doubt(format!("a finding could not be confirmed: {why}"))
+                }
                 Err(skipped) => return Ok(Err(skipped)),
             };
             match &earlier {
@@ -202,13 +219,21 @@ impl<'j, 'a> Examination<'j, 'a> {
                 judgement.has(Weakness::DataLoss) || judgement.has(Weakness::BreaksOnAliasMove);
             let mut entry = self.entry(scenario.to_string(), judgement, Some(&run));
             if !has_lost_data {
-                entry.warnings.extend(caveats::find(scenario, &run));
+                entry
+                    .warnings
+                    .extend(caveats::untested_move(scenario, &run));
+                entry.destroyed_outputs = caveats::destroyed_outputs(&run);
             }
             return Ok(Ok(entry));
         }
     }
 
-    fn judge(&self, scenario: &Scenario, run: &Run) -> Result<Judgement, Skipped> {
+    fn judge(
+        &self,
+        scenario: &Scenario,
+        run: &Run,
+        delivery: FaultDelivery,
+    ) -> Result<Judgement, Skipped> {
         let options = self.job.test.options;
         let must_fail_over = options.policy.must_fail_over
             && matches!(
@@ -220,20 +245,21 @@ impl<'j, 'a> Examination<'j, 'a> {
                 "the program reset the cluster, which ended the fault".to_owned(),
             ));
         }
-        if !scenario.changes_keys() && !run.calls.iter().any(|call| call.is_faulted) {
-            let has_timed_out = run
-                .calls
-                .iter()
-                .any(|call| call.outcome == Outcome::NoResponse);
-            return match scenario {
-                Scenario::Rare(_) if has_timed_out => {
-                    Err("the program gave up before such a response was found")
-                }
-                _ if run.is_correct() && !must_fail_over => Err("no request met the fault"),
-                _ => Ok(Judgement::doubt(format!(
+        match delivery {
+            FaultDelivery::Delivered => {}
+            FaultDelivery::Missed => {
+                let why = "the fault did not reach the program before it gave up; repeat this run \
+                     on a less busy machine, or with a longer timeout in the program";
+                return Ok(Judgement::doubt(why.into()));
+            }
+            FaultDelivery::NoSuitableRequest if run.is_correct() && !must_fail_over => {
+                return Err("no request met the fault");
+            }
+            FaultDelivery::NoSuitableRequest => {
+                return Ok(Judgement::doubt(format!(
                     "no request met the fault, and the program {run}"
-                ))),
-            };
+                )));
+            }
         }
         let mut judgement = judge(scenario, run, &self.reference);
         // Accepting a long timeout does not show that the program fails over after it.
@@ -273,6 +299,16 @@ impl<'j, 'a> Examination<'j, 'a> {
     async fn run_under(&mut self, scenario: &Scenario) -> Result<Run, Error> {
         let job = &mut *self.job;
         let baseline = &self.reference.baseline;
+        // A program that changes KMS may mean another key by the same request.
+        if let Scenario::Rare(rare) = *scenario
+            && !baseline.has_written
+            && let Some(call) = rare.candidates(&baseline.calls).next()
+            && rare
+                .candidates(&self.reference.first.calls)
+                .any(|it| it.fingerprint == call.fingerprint)
+        {
+            job.proxy.prepare(rare, call).await;
+        }
         let mut run = job.run_program(Some((scenario, baseline))).await?;
         match scenario {
             Scenario::KeyDisabled(_) => job.keys.enable(&baseline.calls).await?,
@@ -327,15 +363,12 @@ impl<'j, 'a> Examination<'j, 'a> {
             .rerun
             .as_ref()
             .is_some_and(|rerun| rerun.check.is_none());
-        let has_rewritten = run
-            .files
-            .iter()
-            .any(|file| file.before.is_some() && file.after.is_some());
-        if is_unchecked && has_rewritten && !entry.judgement.has(Weakness::DataLoss) {
-            entry.warnings.push(
-                "a failed run changed files; only --check can tell whether records were lost",
-            );
+        if is_unchecked && !entry.judgement.has(Weakness::DataLoss) {
+            entry.unchecked_files =
+                caveats::paths(run, |it| it.before.is_some() && it.after.is_some());
         }
+        entry.files = caveats::paths(run, |it| it.before.is_some() || it.after.is_some());
+        entry.was_waiting = matches!(run.ending, Ending::Waiting { .. });
         if !entry.judgement.found.is_empty() {
             let finder = SecretFinder::new(
                 run.with_followers()

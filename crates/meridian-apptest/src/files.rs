@@ -1,7 +1,8 @@
 //! Keeps the user's files safe from the program (docs/adr/0073-testing-applications.md).
 //!
 //! `coverage` finds the paths to protect. A `sandbox` shows them to the program through an
-//! `overlay`, as a `copy` or in place. `backup` keeps whatever may really be changed.
+//! `overlay`, as a `copy` or in place. `backup` keeps whatever may really be changed, and `watch`
+//! notices the changes of which there is no backup.
 
 pub(crate) mod backup;
 pub(crate) mod changes;
@@ -9,7 +10,9 @@ mod copy;
 pub(crate) mod coverage;
 pub(crate) mod lock;
 pub(crate) mod overlay;
+pub(crate) mod repository;
 pub(crate) mod sandbox;
+pub(crate) mod watch;
 
 use kms_os::error::{FileError, io_error};
 use meridian_local::mirror::mirror;

@@ -4,6 +4,7 @@
 //! show. Nothing here reads a clock or a file.
 
 pub(crate) mod caveats;
+pub(crate) mod delivery;
 pub(crate) mod disclosure;
 mod effects;
 mod recovery;

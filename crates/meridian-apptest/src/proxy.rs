@@ -41,6 +41,7 @@ use crate::{
     trace::{Call, Outcome, text},
 };
 
+use rare::{PreparedResponse, RareResponse};
 use recording::{OpenCall, Recording};
 
 /// Returns the number of KMS requests so far, from which the pytest plugin learns who makes them.
@@ -59,6 +60,8 @@ pub(crate) struct Proxy {
     pub(crate) url: String,
     shared: Arc<Shared>,
     tasks: JoinSet<()>,
+    /// For the next recording.
+    prepared: Option<PreparedResponse>,
 }
 
 impl Proxy {
@@ -77,6 +80,7 @@ impl Proxy {
             url,
             shared,
             tasks: server,
+            prepared: None,
         })
     }
 
@@ -121,14 +125,29 @@ impl Proxy {
             .unwrap_or_default()
     }
 
+    /// Searches for a rare response to a call that the next run is expected to repeat. If there is
+    /// none, as when its signature has expired, that run searches while the program waits.
+    pub(crate) async fn prepare(&mut self, rare: RareResponse, call: &Call) {
+        if let Some(request) = call.request.as_deref()
+            && let Ok((response, true)) =
+                rare::draw(Some(rare), call, || self.shared.forward(request.clone())).await
+        {
+            self.prepared = Some(PreparedResponse {
+                fingerprint: call.fingerprint,
+                response,
+            });
+        }
+    }
+
     /// Starts a new recording, with the fault of `scenario`. Requests that are still under way
     /// stay in the previous one.
-    pub(crate) fn begin(&self, scenario: Option<&Scenario>) -> Arc<Mutex<Recording>> {
+    pub(crate) fn begin(&mut self, scenario: Option<&Scenario>) -> Arc<Mutex<Recording>> {
         // A data key cached in an earlier run would hide the fault of this one.
         if let Some(front) = &*lock(&self.shared.front) {
             front.clear_caches();
         }
         let recording = Arc::new(Mutex::new(Recording::new(scenario.cloned())));
+        lock(&recording).prepared = self.prepared.take();
         *lock(&self.shared.recording) = recording.clone();
         recording
     }
@@ -235,6 +254,9 @@ impl Shared {
         }
         let mut call = Call::new(region, operation, &caller, request.body());
         call.session_token = CallerId::of(caller, &request).session_token;
+        call.request = lock(&recording)
+            .is_worth_keeping(&call)
+            .then(|| Box::new(request.clone()));
         let (open, fault) = OpenCall::admit(&recording, call.clone(), request.headers());
         let forwarded = self.carry_out(&recording, &open, &call, request);
         let result = match &fault {
@@ -273,9 +295,14 @@ impl Shared {
             return json_response(StatusCode::OK, &page);
         }
         lock(recording).has_written |= call.may_write();
-        let rare = lock(recording).wanted_rarity(call);
-        let (mut response, is_rare) =
-            rare::draw(rare, call, || self.forward(request.clone())).await?;
+        let rare = lock(recording).wanted_rarity(open.index, call);
+        let prepared = lock(recording)
+            .prepared
+            .take_if(|it| it.fingerprint == call.fingerprint);
+        let (mut response, is_rare) = match prepared {
+            Some(prepared) => (prepared.response, true),
+            None => rare::draw(rare, call, || self.forward(request.clone())).await?,
+        };
         let is_stale = response.headers().contains_key(staleness::HEADER);
         open.update(|call| call.is_faulted |= is_rare || is_stale);
         if response.status().is_success() {

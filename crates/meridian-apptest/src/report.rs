@@ -1,19 +1,21 @@
 //! The result of a test. Its JSON form is an interface: fields are added, never renamed.
 
+mod files;
 mod html;
 mod junit;
+mod outline;
 mod text;
 
 use kms_os::{error::io_error, file::write_output};
 use meridian_report::Verdict;
 use serde::Serialize;
-use std::{fs, path::Path};
+use std::{collections::BTreeSet, fs, path::Path};
 
 use crate::{
     accepted::{AcceptedFile, AcceptedFinding, KeyLabels, Severity},
     cost::Cost,
     error::Error,
-    files::{Isolation, backup::KeptFile},
+    files::{Isolation, backup::KeptFile, watch::ChangedFile},
     judge::Judgement,
     options::Options,
     progress, timeout_advice,
@@ -32,6 +34,13 @@ pub(crate) struct RunEntry {
     pub(crate) output: String,
     pub(crate) check_output: Option<String>,
     pub(crate) warnings: Vec<&'static str>,
+    /// Whether the program was stopped while it waited for a response.
+    pub(crate) was_waiting: bool,
+    /// The files that it has written or deleted.
+    pub(crate) files: Vec<String>,
+    pub(crate) destroyed_outputs: Vec<String>,
+    /// The files that a failed run has rewritten, and that no check has read.
+    pub(crate) unchecked_files: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -53,6 +62,11 @@ pub(crate) struct Report {
     /// The data directory of the cluster as that run has left it.
     pub(crate) keys: Option<String>,
     pub(crate) kept_files: Vec<KeptFile>,
+    pub(crate) changed_files: Vec<ChangedFile>,
+    #[serde(skip)]
+    destroyed_outputs: BTreeSet<String>,
+    #[serde(skip)]
+    unchecked_files: BTreeSet<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -74,6 +88,10 @@ struct Finding {
     happened: String,
     fix: String,
     reproduce: String,
+    /// The files that the run has written or deleted, if the weakness is about what it has left.
+    files: Vec<String>,
+    /// The fix in brief, if the finding only reflects a default of the SDK or of KMS.
+    default_fix: Option<&'static str>,
     /// The end of what the program printed.
     output: String,
     /// The same of the check, if it failed.
@@ -119,6 +137,9 @@ impl Report {
             outputs: None,
             keys: None,
             kept_files: Vec::new(),
+            changed_files: Vec::new(),
+            destroyed_outputs: BTreeSet::new(),
+            unchecked_files: BTreeSet::new(),
         }
     }
 
@@ -157,12 +178,15 @@ impl Report {
                 finding.severity.word().to_lowercase()
             ));
             // Several runs can show one weakness of one call.
-            if !self
-                .findings
-                .iter()
-                .any(|it| it.name == finding.name && it.call_id == finding.call_id)
-            {
-                self.findings.push(finding.clone());
+            let is_same =
+                |it: &&mut Finding| it.name == finding.name && it.call_id == finding.call_id;
+            match self.findings.iter_mut().find(is_same) {
+                None => self.findings.push(finding.clone()),
+                // A missing timeout must not hide an endless loop around the same call.
+                Some(known) if known.default_fix.is_some() && finding.default_fix.is_none() => {
+                    *known = finding.clone()
+                }
+                Some(_) => {}
             }
         }
         details.dedup();
@@ -172,6 +196,8 @@ impl Report {
             .warnings
             .into_iter()
             .for_each(|warning| self.warn(warning.into()));
+        self.destroyed_outputs.extend(entry.destroyed_outputs);
+        self.unchecked_files.extend(entry.unchecked_files);
         self.runs.push(RunResult {
             name: name.to_owned(),
             fault: entry.fault,
@@ -209,16 +235,8 @@ impl Report {
     pub(crate) fn conclude(&mut self, options: &Options, stopped: Option<String>) {
         self.findings
             .sort_by_key(|finding| (finding.severity, finding.impact));
-        if let Some(kept) = self
-            .kept_files
-            .first()
-            .filter(|_| self.isolation != Isolation::InPlace)
-        {
-            self.warn(format!(
-                "the real `{}` changed during the test. If the program did that, the change was \
-                 not judged: restore the file from `{}`, and use --in-place with --state",
-                kept.path, kept.copy
-            ));
+        for warning in self.file_warnings() {
+            self.warn(warning);
         }
         for entry in &options.policy.accepted.finding {
             if self.complete
@@ -291,9 +309,11 @@ impl Report {
             );
         }
         lines.extend(self.cost_lines());
+        let shown_earlier = self.file_warnings();
         lines.extend(
             self.warnings
                 .iter()
+                .filter(|warning| !shown_earlier.contains(warning))
                 .map(|warning| format!("Warning: {warning}.")),
         );
         lines.extend(
@@ -342,10 +362,31 @@ impl Finding {
         let setting = call
             .filter(|_| name == Weakness::Hang)
             .and_then(|call| timeout_advice::for_user_agent(&call.user_agent));
+        let impact = options.policy.impact(name);
+        let default_fix = match name {
+            Weakness::Hang if entry.was_waiting => setting,
+            // The user has asked for failover.
+            _ if impact != Impact::Note => None,
+            Weakness::NoFailover => Some("To fail over, run it behind `meridian agent`"),
+            Weakness::SingleRegionKey => {
+                Some("Create the key with MultiRegion=true, and replicate it")
+            }
+            _ => None,
+        };
+        let is_about_files = matches!(
+            name,
+            Weakness::DataLoss | Weakness::FalseSuccess | Weakness::CannotResume
+        );
         Self {
             name,
+            default_fix,
+            files: if is_about_files {
+                entry.files.clone()
+            } else {
+                Vec::new()
+            },
             severity: options.policy.severity(name, &call_id),
-            impact: options.policy.impact(name),
+            impact,
             run: run.to_owned(),
             fault: entry.fault.clone(),
             call: call.map(ToString::to_string).unwrap_or_default(),
@@ -364,12 +405,14 @@ impl Finding {
             ("Call", &self.call),
             ("Fault", &self.fault),
             ("Result", &self.happened),
+            ("Files", &files::list(&self.files)),
             ("Fix", &self.fix),
             ("Repeat", &self.reproduce),
         ];
         impact
             .into_iter()
             .chain(others.map(|(name, value)| (name, value.clone())))
+            .filter(|(_, value)| !value.is_empty())
             .collect()
     }
 

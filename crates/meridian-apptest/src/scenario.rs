@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// A round trip around the world.
-const SLOW_DELAY: Duration = Duration::from_millis(300);
+pub(crate) const SLOW_DELAY: Duration = Duration::from_millis(300);
 /// How many requests of each operation are delayed. More would only make the run longer.
 const SLOW_CALLS: u64 = 3;
 /// More than most SDKs make by default.

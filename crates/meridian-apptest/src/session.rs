@@ -10,7 +10,7 @@ use crate::{
     HELPER_COMMAND,
     error::Error,
     examination::{BASELINE, Examination, REPLICAS},
-    files::{Isolation, backup::Backup, coverage::Coverage, lock},
+    files::{Isolation, backup::Backup, coverage::Coverage, lock, repository, watch::FileWatch},
     job::{Job, TestContext},
     options::Options,
     progress,
@@ -41,15 +41,18 @@ pub(crate) async fn run(options: &Options, interrupt: &Interrupt) -> Result<Repo
             .chain(&options.region),
     );
     let mut kept_files = Vec::new();
+    let mut changed_files = Vec::new();
     loop {
         let mut report = Report::new(options, session.isolation);
         let result = session.attempt(&store, &mut report).await;
         kept_files.append(&mut report.kept_files);
+        changed_files.append(&mut report.changed_files);
         match &result {
             Err(Error::MoreRegions(regions)) => session.add_regions(regions),
             Err(Error::NoOverlay(_)) => session.isolation = options.isolation_without_overlay,
             _ => {
                 report.kept_files = kept_files;
+                report.changed_files = changed_files;
                 report.conclude(options, result.err().map(|error| explain(&error)));
                 return Ok(report);
             }
@@ -75,12 +78,13 @@ impl Session<'_> {
         let interrupted = || Error::Stopped("the test was interrupted".into());
         let locking = lock::cover(
             || {
-                Coverage::find(
+                let direct = Coverage::find(
                     &options.working_directory,
                     &options.state,
                     options.words(),
                     store,
-                )
+                );
+                repository::cover(direct, isolation)
             },
             isolation == Isolation::InPlace,
         );
@@ -105,6 +109,7 @@ impl Session<'_> {
             record: &record,
             workspace: &workspace,
         };
+        let watch = FileWatch::start(&coverage, isolation, &record.path)?;
         let mut jobs = Vec::new();
         let testing = self
             .interrupt
@@ -130,6 +135,14 @@ impl Session<'_> {
         drop(jobs);
         let is_clean = workspace.close();
         report.kept_files = Backup(&record.path).kept_files();
+        match watch.finish(&report.kept_files)? {
+            Some(changed) if has_run => report.changed_files = changed,
+            Some(_) => {}
+            None => report.warn(format!(
+                "there are too many files to check for changes, so the keys stay in `{}`",
+                record.path.display()
+            )),
+        }
         if !is_clean {
             let path = record.path.display();
             return Err(Error::Stopped(format!(
@@ -158,18 +171,32 @@ async fn test_in<'a>(
         jobs.push(Job::create(test, number).await?);
     }
     let covers_home = jobs.iter().all(|job| job.sandbox.overlaid_home().is_some());
-    progress(match test.isolation {
+    let scope = test
+        .coverage
+        .repository
+        .as_ref()
+        .map_or("this directory".into(), |path| {
+            format!("the repository `{}`", path.display())
+        });
+    progress(&match test.isolation {
         Isolation::Overlay if covers_home => {
-            "Running on an overlay of this directory, your home and the named paths."
+            format!("Running on an overlay of {scope}, your home and the named paths.")
         }
         Isolation::Overlay => {
-            "Running on an overlay of this directory and the named paths, but not of your home."
+            format!("Running on an overlay of {scope} and the named paths, but not of your home.")
         }
         Isolation::Copy => {
-            "Running in a copy of this directory and the named paths, but not of your home."
+            format!("Running in a copy of {scope} and the named paths, but not of your home.")
         }
-        Isolation::InPlace => "Running in place. Only --state is put back.",
+        Isolation::InPlace => "Running in place. Only --state is put back.".into(),
     });
+    if let Some((path, why)) = &test.coverage.uncovered {
+        report.warn(format!(
+            "the rest of the repository `{}` is not protected, because {why}; name the \
+             directories that the program changes with --state",
+            path.display()
+        ));
+    }
     progress(&format!(
         "Keys, outputs and replaced files are kept in `{}`.",
         test.record.path.display()

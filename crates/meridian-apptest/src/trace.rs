@@ -48,6 +48,8 @@ pub(crate) struct Call {
     pub(crate) plaintext: Option<Vec<u8>>,
     /// Whether the response was a page of a list whose next page was never asked for.
     pub(crate) has_unread_page: bool,
+    /// The signed request, for the first call of each operation that has rare responses.
+    pub(crate) request: Option<Box<http::Request<bytes::Bytes>>>,
 }
 
 /// What the program received.
@@ -71,6 +73,7 @@ impl Call {
             is_faulted: false,
             took_effect: false,
             has_unread_page: false,
+            request: None,
             fingerprint: hash((&region, operation, body)),
             region,
             operation: operation.to_owned(),
@@ -116,6 +119,11 @@ impl Call {
     /// Equal for the attempts of one request. Without an SDK's id, equal requests share it too.
     pub(crate) fn request_id(&self) -> u64 {
         self.invocation.unwrap_or(self.fingerprint)
+    }
+
+    /// Returns `true` if an SDK has marked both as attempts of one request.
+    pub(crate) fn is_same_invocation(&self, other: &Self) -> bool {
+        self.invocation.is_some() && self.invocation == other.invocation
     }
 
     /// Returns `true` if the program has changed something in KMS with it.

@@ -35,6 +35,8 @@ const ORIGINALS: &str = "originals";
 const DISPLACED: &str = "displaced";
 /// Lists the state's paths. Written last, so that a partial backup is never restored.
 const PENDING: &str = "pending.json";
+/// Lists the real files that have changed without a backup.
+pub(super) const CHANGED: &str = "changed.txt";
 
 /// The backup within the record of a test.
 #[derive(Clone, Copy)]
@@ -69,6 +71,9 @@ impl Backup<'_> {
         save(reset, &self.0.join(STATE))?;
         let mut unprotected = Vec::new();
         let mut roots = watched.clone();
+        // A repository that cannot be isolated may still be small enough for a backup.
+        let uncovered = coverage.uncovered.iter().map(|(path, _)| path.clone());
+        roots.extend(uncovered.filter(|path| Listing::of(path, coverage).is_ok()));
         while let Some(root) = roots.pop() {
             let listing = match Listing::of(&root, coverage) {
                 Err(_) if may_skip_large => Listing {
@@ -83,7 +88,8 @@ impl Backup<'_> {
                     && is_within(path, &listing.large_caches)
                     && !listing.large_caches.contains(path)
             };
-            roots.extend(coverage.named.iter().filter(is_left_out).cloned());
+            let wanted = coverage.named.iter().chain(&coverage.direct);
+            roots.extend(wanted.filter(is_left_out).cloned());
             unprotected.extend(listing.large_caches);
             for entry in listing.entries {
                 if !entry.file_type().is_dir() && !is_within(entry.path(), reset) {
@@ -153,7 +159,7 @@ impl Backup<'_> {
     }
 
     pub(crate) fn is_empty(self) -> bool {
-        [STATE, ORIGINALS, DISPLACED]
+        [STATE, ORIGINALS, DISPLACED, CHANGED]
             .iter()
             .all(|name| !self.0.join(name).exists())
     }

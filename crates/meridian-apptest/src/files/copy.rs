@@ -89,7 +89,10 @@ impl PlainCopy<'_> {
             symlink(target, &path).map_err(io_error("create", &path))
         };
         let roots = &self.coverage.roots;
-        for root in roots {
+        let mut pending = Vec::from_iter(roots);
+        // The repository's large caches that contain a covered path. Only that path is copied.
+        let mut partial = Vec::new();
+        while let Some(root) = pending.pop() {
             create_parent(&below(&self.tree, root))?;
             let listing = Listing::of(root, self.coverage)?;
             for entry in &listing.entries {
@@ -108,13 +111,19 @@ impl PlainCopy<'_> {
                     link(real, real)?;
                 }
             }
-            listing
-                .large_caches
-                .iter()
-                .try_for_each(|cache| link(cache, cache))?;
+            for cache in listing.large_caches {
+                let is_inside = |path: &&PathBuf| path.starts_with(&cache) && **path != cache;
+                let inside = Vec::from_iter(self.coverage.direct.iter().filter(is_inside));
+                match inside.is_empty() {
+                    true => link(&cache, &cache)?,
+                    false => partial.push(cache),
+                }
+                pending.extend(inside);
+            }
         }
         let ancestors: BTreeSet<&Path> = roots
             .iter()
+            .chain(&self.coverage.direct)
             .flat_map(|root| root.ancestors().skip(1))
             .collect();
         for entry in ancestors
@@ -124,7 +133,10 @@ impl PlainCopy<'_> {
             .flatten()
         {
             let real = entry.path();
-            if !is_within(&real, roots) && below(&self.tree, &real).symlink_metadata().is_err() {
+            let is_missing = below(&self.tree, &real).symlink_metadata().is_err();
+            if is_missing && is_within(&real, &partial) {
+                link(&real, &real)?;
+            } else if is_missing && !is_within(&real, roots) {
                 link(&self.translate(&real), &real)?;
             }
         }

@@ -49,12 +49,19 @@ const CACHES_IN_HOME: [&str; 7] = [
 const CACHE_MARKS: [&str; 2] = ["pyvenv.cfg", "CACHEDIR.TAG"];
 const SEPARATORS: &str = " \t\n'\"`=,:;|&<>()[]{}@?";
 
+#[derive(Clone)]
 pub(crate) struct Coverage {
     pub(crate) working_directory: PathBuf,
     pub(super) home: Option<PathBuf>,
     /// Files, links and directories, of which none lies in another. They need not exist.
     pub(crate) roots: Vec<PathBuf>,
-    /// The part of them that belongs to `--state`.
+    /// The roots without the repository.
+    pub(super) direct: Vec<PathBuf>,
+    /// The repository around the working directory, if it is covered.
+    pub(crate) repository: Option<PathBuf>,
+    /// One that cannot be covered, with the reason.
+    pub(crate) uncovered: Option<(PathBuf, String)>,
+    /// The part of the roots that belongs to `--state`.
     pub(crate) state: Vec<PathBuf>,
     /// The paths in the commands.
     pub(super) named: Vec<PathBuf>,
@@ -73,6 +80,9 @@ impl Coverage {
             working_directory: here.to_owned(),
             home: env::home_dir().and_then(|home| home.canonicalize().ok()),
             roots: Vec::new(),
+            direct: Vec::new(),
+            repository: None,
+            uncovered: None,
             state: Vec::new(),
             named: Vec::new(),
             store: store.to_owned(),
@@ -105,13 +115,19 @@ impl Coverage {
             .cloned()
             .chain(state())
             .chain([here.to_owned()]);
-        // Every virtual environment has such a link.
-        let is_interpreter = |target: &Path| {
-            target.parent().is_some_and(|it| it.ends_with("bin")) && is_binary(target)
-        };
         coverage.roots =
             coverage.with_link_targets(seeds.collect(), |target| !is_interpreter(target));
+        coverage.direct = coverage.roots.clone();
         coverage
+    }
+
+    pub(super) fn with_repository(&self, repository: &Path) -> Self {
+        let seeds = self.roots.iter().cloned().chain([repository.to_owned()]);
+        Self {
+            roots: self.with_link_targets(seeds.collect(), |target| !is_interpreter(target)),
+            repository: Some(repository.to_owned()),
+            ..self.clone()
+        }
     }
 
     /// Returns `true` for the directories of tests, which may lie within a covered one.
@@ -300,6 +316,11 @@ fn is_command(path: &Path) -> bool {
     let search_path = env::var_os("PATH").unwrap_or_default();
     let is_installed = env::split_paths(&search_path).any(|it| Some(it.as_path()) == path.parent());
     is_binary(path) && (is_installed || env::current_exe().is_ok_and(|own| own == path))
+}
+
+/// Every virtual environment has a link to one.
+fn is_interpreter(path: &Path) -> bool {
+    path.parent().is_some_and(|it| it.ends_with("bin")) && is_binary(path)
 }
 
 fn is_binary(path: &Path) -> bool {

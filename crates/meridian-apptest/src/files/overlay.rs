@@ -37,11 +37,8 @@ pub struct EnterArgs {
     command: Vec<OsString>,
 }
 
-/// Returns the directories to mount over, or one that has a mount point below it.
-pub(super) fn mount_points(
-    coverage: &Coverage,
-    covers_home: bool,
-) -> Result<Vec<PathBuf>, PathBuf> {
+/// Returns the directories to mount over, or why there are none.
+pub(super) fn mount_points(coverage: &Coverage, covers_home: bool) -> Result<Vec<PathBuf>, String> {
     let mounted = mounts::mount_points();
     // An overlay would hide the mounts below it.
     let is_suitable = |path: &&Path| {
@@ -55,7 +52,9 @@ pub(super) fn mount_points(
             .parent()
             .filter(|_| !coverage.working_directory.starts_with(root));
         let found = parent.into_iter().chain([root.as_path()]).find(is_suitable);
-        found.map(Path::to_owned).ok_or_else(|| root.clone())
+        found
+            .map(Path::to_owned)
+            .ok_or_else(|| format!("there is a mount point in or beside `{}`", root.display()))
     });
     let home = coverage
         .home

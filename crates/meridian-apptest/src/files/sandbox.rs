@@ -251,11 +251,17 @@ impl<'a> Sandbox<'a> {
             .filter(|it| it.is_file())
             .chain([&saved])
             .chain(&self.coverage.state)
-            .chain(&self.coverage.roots);
+            .chain(&self.coverage.direct);
+        // A copy holds the rest of the repository too, which would use up the limit.
+        let is_relevant = |path: &PathBuf| {
+            let real = original_path(&saved, path);
+            is_within(&real, &self.coverage.direct) || !is_unchanged(path, &real)
+        };
         let files = trees.flat_map(|tree| {
             self.coverage
                 .files(tree, if *tree == saved { Path::new("/") } else { tree })
                 .map(|name| join(tree, &name))
+                .filter(is_relevant)
                 .take(MAX_INPUT_FILES)
         });
         let files = files.filter(|path| {
@@ -309,12 +315,8 @@ impl<'a> Sandbox<'a> {
 
     async fn try_overlays(&mut self, covers_home: bool) -> Result<(), Error> {
         remove_tree(&self.current.join("files"))?;
-        self.mounts = overlay::mount_points(self.coverage, covers_home).map_err(|path| {
-            Error::NoOverlay(format!(
-                "there is a mount point in or beside `{}`",
-                path.display()
-            ))
-        })?;
+        self.mounts =
+            overlay::mount_points(self.coverage, covers_home).map_err(Error::NoOverlay)?;
         for point in &self.mounts {
             let upper = below(&self.current.join("files"), point);
             fs::create_dir_all(&upper)

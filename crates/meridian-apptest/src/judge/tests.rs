@@ -7,6 +7,7 @@ use super::{requests::Progress, *};
 use crate::{
     cost::Cost,
     files::changes::{FileChange, FileContent},
+    proxy::rare::RareResponse,
     scenario::Plan,
 };
 use Weakness::*;
@@ -601,4 +602,88 @@ fn a_cached_failure_is_told_from_a_prompt_exit() {
             has_continued
         );
     }
+}
+
+/// An attempt of the request `invocation`, which got an ordinary signature.
+fn signed(invocation: u64, from_ms: u64, to_ms: u64) -> Call {
+    Call {
+        algorithm: Some("ECDSA_SHA_256".into()),
+        invocation: Some(invocation),
+        at: ms(from_ms),
+        ended: Some(ms(to_ms)),
+        ..served("Sign", HOME)
+    }
+}
+
+fn timed_out(call: Call) -> Call {
+    Call {
+        outcome: Outcome::NoResponse,
+        took_effect: false,
+        ..call
+    }
+}
+
+#[test]
+fn a_fault_counts_only_if_the_program_has_read_it() {
+    use delivery::FaultDelivery::{self, *};
+    let rare = |call| Call {
+        is_faulted: true,
+        ..call
+    };
+    let slow = || signed(1, 0, 2_000);
+    let next = |invocation| signed(invocation, 2_001, 2_002);
+    for (number, (calls, expected)) in [
+        (vec![rare(slow())], Delivered),
+        (vec![timed_out(slow()), rare(next(1))], Delivered),
+        // It rejects the signature, and asks for another.
+        (vec![rare(signed(1, 0, 5)), next(2)], Delivered),
+        (vec![timed_out(slow())], Missed),
+        (vec![timed_out(slow()), next(1)], Missed),
+        (vec![rare(slow()), timed_out(next(1))], Missed),
+        (vec![rare(slow()), next(2)], Missed),
+        // The search has reached its limit.
+        (vec![slow()], Missed),
+        (vec![served("Encrypt", HOME)], NoSuitableRequest),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let found = FaultDelivery::of(&Scenario::Rare(RareResponse::ShortR), &calls, &[slow()]);
+        assert_eq!(found, expected, "case {number}");
+    }
+    for (length, expected) in [(32, Missed), (128, NoSuitableRequest)] {
+        let calls = [Call {
+            plaintext: Some(vec![1; length]),
+            ..served("GenerateDataKey", HOME)
+        }];
+        assert_eq!(
+            FaultDelivery::of(&Scenario::Rare(RareResponse::BinaryDataKey), &calls, &calls),
+            expected
+        );
+    }
+    let list = || served("ListKeys", HOME);
+    for scenario in [Scenario::ShortPages, Scenario::StaleRead] {
+        let of = |call| FaultDelivery::of(&scenario, &[call], &[list()]);
+        assert_eq!(
+            [list(), timed_out(list())].map(of),
+            [NoSuitableRequest, Missed]
+        );
+    }
+}
+
+#[test]
+fn the_search_for_a_rare_response_continues_until_one_is_served() {
+    let call = |invocation| signed(invocation, 0, 1);
+    let is_wanted =
+        |invocation, earlier: &[Call]| RareResponse::ShortS.is_wanted(&call(invocation), earlier);
+    assert!(is_wanted(1, &[]) && is_wanted(1, &[call(1), call(2)]));
+    assert!(is_wanted(2, &[timed_out(call(1))]));
+    assert!(!is_wanted(2, &[call(1)]));
+    assert!(!is_wanted(
+        2,
+        &[Call {
+            ended: None,
+            ..timed_out(call(1))
+        }]
+    ));
 }

@@ -15,6 +15,7 @@ use crate::trace::{Call, blob};
 const MAX_DRAWS: usize = 10_000;
 const MAX_ORDINARY_DRAWS: usize = 100;
 const PARALLEL_DRAWS: usize = 16;
+const DATA_KEY_BYTES: std::ops::RangeInclusive<usize> = 16..=64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RareResponse {
@@ -32,6 +33,36 @@ impl RareResponse {
             Self::BinaryDataKey => call.operation == "GenerateDataKey" && !call.is_by_service(),
         }
     }
+
+    /// Returns the calls to which it applies, except those whose data key cannot be of this kind.
+    pub(crate) fn candidates(self, calls: &[Call]) -> impl Iterator<Item = &Call> + Clone {
+        calls.iter().filter(move |call| {
+            let length = call.plaintext.as_ref().map_or(0, Vec::len);
+            self.applies_to(call)
+                && (self != Self::BinaryDataKey
+                    || !call.took_effect
+                    || DATA_KEY_BYTES.contains(&length))
+        })
+    }
+
+    /// Most kinds take hundreds of requests to find, so only the first response is one. A retry
+    /// continues the search.
+    pub(crate) fn is_wanted(self, call: &Call, earlier: &[Call]) -> bool {
+        let mut served = self
+            .candidates(earlier)
+            .filter(|it| it.has_succeeded() || it.ended.is_none());
+        let first = self.candidates(earlier).next();
+        self.applies_to(call)
+            && (self == Self::HighS
+                || first.is_some_and(|it| it.is_same_invocation(call))
+                || served.all(|it| it.is_same_invocation(call)))
+    }
+}
+
+/// A rare response that was found before the run, so that the program need not wait for it.
+pub(super) struct PreparedResponse {
+    pub(super) fingerprint: u64,
+    pub(super) response: Response<Bytes>,
 }
 
 /// Returns a response of the wanted kind, or else an ordinary one, and whether it is the former.
@@ -60,7 +91,7 @@ pub(super) async fn draw<F: Future<Output = io::Result<Response<Bytes>>>>(
 /// Returns `None` for errors, and for operations that must not be repeated.
 fn is_of_kind(wanted: Option<RareResponse>, call: &Call, output: &Value) -> Option<bool> {
     if RareResponse::BinaryDataKey.applies_to(call) {
-        let key = blob(output, "/Plaintext").filter(|key| (16..=64).contains(&key.len()))?;
+        let key = blob(output, "/Plaintext").filter(|key| DATA_KEY_BYTES.contains(&key.len()))?;
         let is_space = |byte: Option<&u8>| matches!(byte, Some(9..=13 | b' '));
         let marks = [
             key.contains(&0),

@@ -13,7 +13,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{lock, pages::RestOfList, rare::RareResponse};
+use super::{
+    lock,
+    pages::RestOfList,
+    rare::{PreparedResponse, RareResponse},
+};
 use crate::{
     scenario::Scenario,
     trace::{Call, hash},
@@ -39,6 +43,7 @@ pub(crate) struct Recording {
     pub(crate) has_reset: bool,
     /// By the marker that leads to it.
     pub(super) unsent_pages: BTreeMap<String, RestOfList>,
+    pub(super) prepared: Option<PreparedResponse>,
     faults: CallFaults,
 }
 
@@ -64,6 +69,7 @@ impl Recording {
             has_written: false,
             has_reset: false,
             unsent_pages: BTreeMap::new(),
+            prepared: None,
             faults,
         }
     }
@@ -73,18 +79,21 @@ impl Recording {
         self.last_activity
     }
 
-    pub(super) fn wanted_rarity(&self, call: &Call) -> Option<RareResponse> {
+    pub(super) fn wanted_rarity(&self, index: usize, call: &Call) -> Option<RareResponse> {
         let Some(Scenario::Rare(rare)) = self.scenario else {
             return None;
         };
-        // The others take hundreds of requests to find, so only the first response is one.
-        let is_first = self
-            .calls
+        rare.is_wanted(call, self.calls.get(..index)?)
+            .then_some(rare)
+    }
+
+    /// Returns `true` if a later run may search for a rare response to this call.
+    pub(super) fn is_worth_keeping(&self, call: &Call) -> bool {
+        [RareResponse::ShortR, RareResponse::BinaryDataKey]
             .iter()
-            .filter(|it| rare.applies_to(it))
-            .nth(1)
-            .is_none();
-        (rare.applies_to(call) && (rare == RareResponse::HighS || is_first)).then_some(rare)
+            .any(|rare| {
+                rare.applies_to(call) && !self.calls.iter().rev().any(|it| rare.applies_to(it))
+            })
     }
 
     fn fault_of(&self, call: &Call) -> Option<CallFault> {

@@ -3,7 +3,7 @@
 use maud::html;
 use meridian_report::html::{document, table};
 
-use super::{Report, Severity};
+use super::{Report, Severity, outline::DEFAULTS_HEADING};
 
 impl Report {
     pub(super) fn html(&self) -> String {
@@ -19,18 +19,25 @@ impl Report {
                 }
             }
         };
+        let defaults = self.default_lines();
         let body = html! {
             h1 { code { (self.command) } " " span.badge.(self.verdict.class()) { (self.verdict.word()) } }
             div.verdict.(self.verdict.class()) {
                 (self.summary())
+                @if let Some(remarks) = self.verdict_remarks() { " (" (remarks) ")" }
                 @if let Some(stopped) = &self.stopped { pre.wide { "Stopped: " (stopped) } }
             }
-            @for finding in &self.findings {
+            @for finding in self.particular_findings() {
                 h2.bad[finding.severity == Severity::Failure] { (finding.severity.word()) " " (finding.name) }
                 dl { @for (name, value) in finding.fields() { div { dt { (name) } dd { (value) } } } }
                 @for (name, output) in finding.outputs() {
                     details { summary { (name) } pre.wide { (output) } }
                 }
+            }
+            @for warning in self.file_warnings() { p { strong { "Warning: " } (warning) "." } }
+            @if !defaults.is_empty() {
+                h2 { (DEFAULTS_HEADING) }
+                ul { @for line in defaults { li { (line) } } }
             }
             h2 { "Runs" }
             (table(None, &["", "Run", "Fault", "Result", "Requests", "Seconds"], runs))
