@@ -108,6 +108,27 @@ mod tests {
     }
 
     #[test]
+    fn an_idle_follower_among_five_counts_three_seconds_without_a_quorum_whenever_they_begin() {
+        let step = Duration::from_millis(250);
+        for start in 1..40 {
+            let mut counter = OutageCounter::default();
+            let mut probe_at = Duration::ZERO;
+            for n in 0..60 {
+                let now = step * n;
+                let has_quorum = !(start..start + 12).contains(&n);
+                counter.observe(now, MIN_OUTAGE, HEARD);
+                if now >= probe_at {
+                    counter.observe(now, MIN_OUTAGE, Some(QuorumEvent::Read(has_quorum)));
+                    if has_quorum {
+                        probe_at = now + crate::group::probes::read_probe_interval(5);
+                    }
+                }
+            }
+            assert!(counter.count > 0, "from step {start}");
+        }
+    }
+
+    #[test]
     fn heartbeats_of_a_leader_without_a_quorum_hide_no_outage() {
         let events = [(0, HEARD), (0, FAILED), (2, HEARD), (3, FAILED), (4, READ)];
         assert_eq!(counts(events), [0, 0, 0, 1, 1]);

@@ -99,16 +99,18 @@ async fn probe_reads(group: &Group) {
             group.probe_results().confirmed_at = Some(Instant::now());
             (kind, pause) = (ProbeKind::Read, RETRY_PAUSE);
             let voters = group.applied().membership.voter_ids().count();
-            let interval = if voters > 3 {
-                LARGE_GROUP_INTERVAL
-            } else {
-                PROBE_INTERVAL
-            };
-            let _ = timeout(interval, group.probes.due.notified()).await;
+            let _ = timeout(read_probe_interval(voters), group.probes.due.notified()).await;
         } else {
             group.core.pause(pause).await;
             (kind, pause) = (ProbeKind::ReadAgain, (pause * 2).min(RETRY_INTERVAL));
         }
+    }
+}
+
+pub(super) fn read_probe_interval(voters: usize) -> Duration {
+    match voters {
+        ..=3 => PROBE_INTERVAL,
+        _ => LARGE_GROUP_INTERVAL,
     }
 }
 

@@ -1,9 +1,9 @@
 //! Keeps a node from allowing what other Regions denied while it was down or had no quorum.
 
-use futures::{StreamExt, future::join_all};
+use futures::{Stream, StreamExt, future::join_all};
 use kms_engine::group::Group;
-use kms_transport::TonicRegionLink;
-use kms_types::{Incarnation, Region};
+use kms_transport::{TonicRegionLink, region_messages::HistoryReply};
+use kms_types::Region;
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, watch},
@@ -109,11 +109,12 @@ impl DenialCatchUp {
         let Some(own) = incarnation_towards(&state, peer).filter(|_| !state.is_excluded()) else {
             return;
         };
-        let mut summaries = query(link, peer, own, deadline).await;
-        // A connection from before the outage may fail at its first use.
-        if summaries.is_empty() {
-            summaries = query(link, peer, own, deadline).await;
-        }
+        let request = || {
+            // Attempts that failed during the outage say nothing about the present.
+            link.reset_backoff(peer);
+            link.histories(peer, own, 0)
+        };
+        let summaries = query(peer, request, deadline).await;
         if summaries.is_empty() {
             return tracing::info!(%peer, "cannot check for missed denials: no reply from the peer");
         }
@@ -126,23 +127,48 @@ impl DenialCatchUp {
     }
 }
 
-async fn query(
-    link: &TonicRegionLink,
+async fn query<S: Stream<Item = HistoryReply> + Unpin>(
     peer: &Region,
-    own: Incarnation,
+    mut request: impl FnMut() -> S,
     mut until: Instant,
 ) -> Vec<DenialSummary> {
-    // Attempts that failed during the outage say nothing about the present.
-    link.reset_backoff(peer);
-    let mut replies = link.histories(peer, own, 0);
     let mut summaries = Vec::new();
-    while let Ok(Some(reply)) = timeout_at(until, replies.next()).await {
-        let Some(summary) = DenialSummary::read_from(&reply) else {
-            tracing::warn!(%peer, "cannot decode a peer's summary of denials");
-            continue;
-        };
-        summaries.push(summary);
-        until = until.min(Instant::now() + OTHER_NODES_TIMEOUT);
+    // A connection from before the outage may fail at its first use.
+    for _ in 0..2 {
+        let mut replies = request();
+        while let Ok(Some(reply)) = timeout_at(until, replies.next()).await {
+            let Some(summary) = DenialSummary::read_from(&reply) else {
+                tracing::warn!(%peer, "cannot decode a peer's summary of denials");
+                continue;
+            };
+            summaries.push(summary);
+            until = until.min(Instant::now() + OTHER_NODES_TIMEOUT);
+        }
+        if !summaries.is_empty() {
+            break;
+        }
     }
     summaries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::stream;
+
+    #[tokio::test]
+    async fn a_peer_is_asked_once_more_only_if_no_node_has_replied() {
+        let peer = "eu-west-1".parse().unwrap();
+        for (replies, expected) in [([3, 1, 1], 3), ([0, 2, 1], 2), ([0, 0, 1], 0)] {
+            let mut replies = replies.into_iter();
+            let request = || stream::repeat(HistoryReply::default()).take(replies.next().unwrap());
+            assert_eq!(
+                query(&peer, request, Instant::now() + PEER_TIMEOUT)
+                    .await
+                    .len(),
+                expected
+            );
+        }
+        assert_eq!(query(&peer, stream::pending, Instant::now()).await, []);
+    }
 }

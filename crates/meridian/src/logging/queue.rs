@@ -82,6 +82,29 @@ impl LogQueue {
     }
 }
 
+impl Backlog {
+    /// Returns how long the caller waits for the line to be written.
+    fn push(&mut self, line: &[u8], limit: Duration, now: Instant) -> Duration {
+        let is_error = limit == ERROR_WAIT;
+        let reserve = if is_error { ERROR_RESERVE_BYTES } else { 0 };
+        if self.bytes < MAX_QUEUED_BYTES + reserve {
+            self.bytes += line.len();
+            self.lines.push_back(line.to_vec());
+        } else {
+            self.dropped += 1;
+        }
+        let busy_for = now - *self.busy_since.get_or_insert(now);
+        if is_error
+            && busy_for > LINE_WAIT
+            && self.error_at.is_none_or(|at| now - at > ERROR_INTERVAL)
+        {
+            self.error_at = Some(now);
+            return limit;
+        }
+        limit.saturating_sub(busy_for)
+    }
+}
+
 impl<'a> MakeWriter<'a> for &'static LogQueue {
     type Writer = QueueWriter<'a>;
 
@@ -101,31 +124,9 @@ impl Write for QueueWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let Self(queue, limit) = self;
         let mut backlog = queue.backlog();
-        let reserve = if *limit == ERROR_WAIT {
-            ERROR_RESERVE_BYTES
-        } else {
-            0
-        };
-        if backlog.bytes < MAX_QUEUED_BYTES + reserve {
-            backlog.bytes += line.len();
-            backlog.lines.push_back(line.to_vec());
-            queue.filled.notify_one();
-        } else {
-            backlog.dropped += 1;
-        }
-        let mut busy_for = backlog
-            .busy_since
-            .get_or_insert_with(Instant::now)
-            .elapsed();
-        if *limit == ERROR_WAIT
-            && backlog
-                .error_at
-                .is_none_or(|at| at.elapsed() > ERROR_INTERVAL)
-        {
-            backlog.error_at = Some(Instant::now());
-            busy_for = Duration::ZERO;
-        }
-        queue.wait(backlog, limit.saturating_sub(busy_for));
+        let wait = backlog.push(line, *limit, Instant::now());
+        queue.filled.notify_one();
+        queue.wait(backlog, wait);
         Ok(line.len())
     }
 
@@ -138,6 +139,34 @@ impl Write for QueueWriter<'_> {
 mod tests {
     use super::*;
     use std::{io::Read, sync::Arc};
+
+    #[test]
+    fn errors_have_a_bounded_reserve_in_a_full_queue() {
+        let mut backlog = Backlog::default();
+        let dropped = [
+            (MAX_QUEUED_BYTES, LINE_WAIT),
+            (1, LINE_WAIT),
+            (ERROR_RESERVE_BYTES, ERROR_WAIT),
+            (1, ERROR_WAIT),
+        ]
+        .map(|(bytes, limit)| {
+            backlog.push(&vec![0; bytes], limit, Instant::now());
+            backlog.dropped
+        });
+        assert_eq!(dropped, [0, 1, 1, 2]);
+    }
+
+    #[test]
+    fn one_error_a_minute_waits_behind_a_backlog_and_one_before_it_does_not_count() {
+        let mut backlog = Backlog::default();
+        let start = Instant::now();
+        let waits = [0, 5, 6, 65, 66].map(|s| {
+            backlog
+                .push(b"error", ERROR_WAIT, start + Duration::from_secs(s))
+                .as_secs()
+        });
+        assert_eq!(waits, [1, 1, 0, 0, 1]);
+    }
 
     #[test]
     fn a_stalled_output_gets_the_oldest_lines_in_order_and_blocks_no_caller() {

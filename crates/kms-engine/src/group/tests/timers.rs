@@ -130,3 +130,24 @@ async fn a_leader_steps_down_when_its_successor_has_died() {
     cluster.run(other).await;
     group.read_view_within(LONG).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_survivors_of_five_both_count_the_outage() {
+    let mut cluster = TestCluster::start(5).await;
+    let leader = cluster.leader().await;
+    let survivors = [leader, leader % 5 + 1];
+    let before = survivors.map(|node| cluster.group(node).quorum_outages());
+    let probes = tokio::spawn(crate::group::run_probes(
+        cluster.group(survivors[1]).clone(),
+    ));
+    for node in (1..=5).filter(|it| !survivors.contains(it)) {
+        cluster.stop(node).await;
+    }
+    for (node, before) in survivors.into_iter().zip(before) {
+        eventually("the outage counts", || {
+            cluster.group(node).quorum_outages() > before
+        })
+        .await;
+    }
+    probes.abort();
+}
