@@ -191,7 +191,7 @@ def test_policies_are_compared_by_their_decisions_in_their_own_regions(cluster, 
     gateway(cluster, OTHER).encrypt(KeyId=key, Plaintext=b"a")
     allow(OTHER, HOME, "kms:Encrypt", "kms:Decrypt")
     assert kinds(env, key) == ["policy"]
-    assert "treats the Regions differently" in sync(env, key, code=1)["skipped"][0]["reason"]
+    assert "treats the Regions differently" in sync(env, key)["skipped"][0]["reason"]
 
 
 def test_sync_does_not_lock_the_caller_out(cluster, env, key):

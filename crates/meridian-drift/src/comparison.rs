@@ -13,8 +13,7 @@ use crate::{
     settings::{MultiRegionKey, SettingsByRegion, SettingsReader},
 };
 
-/// The reason of an unknown verdict for a Region that was read, and has nothing to sync.
-pub(crate) const UNDECIDABLE: &str =
+const UNDECIDABLE: &str =
     "a pattern, variable or key type in the policy may match in only one of the Regions";
 
 /// How the Regions of a key differ from one of them.

@@ -7,20 +7,11 @@ use std::collections::BTreeMap;
 
 use crate::{
     access::{AccessEffect, AccessVerdict},
-    comparison::{KeyComparison, RegionDependentStatements, RegionVerdict, UNDECIDABLE},
+    comparison::{KeyComparison, RegionDependentStatements, RegionVerdict},
     difference::Difference,
     grant_copy::OriginalGrant,
     policy::uncovered,
 };
-
-const MAY_WIDEN: &str = "may widen access; needs --allow-widening";
-const ORIGINAL_REVOKED: &str =
-    "its original is revoked; sync from the original's Region to withdraw it";
-const MAY_LOCK_OUT: &str =
-    "the policy depends on its Region, so a copy may lock callers out or lift a Deny";
-const UNEQUAL_BY_ITSELF: &str = "the policy itself treats the Regions differently";
-const NOT_REPLACED: &str = "a grant that may replace this one is skipped";
-const ORIGINAL_UNKNOWN: &str = "could not check whether its original is revoked";
 
 /// The changes that a plan may include.
 #[derive(Debug, Clone, Copy)]
@@ -38,7 +29,7 @@ pub struct SyncPlan {
     from: String,
     pub(crate) changes: Vec<PlannedChange>,
     pub(crate) skipped: Vec<SkippedDifference>,
-    /// The reason for each Region that could not be read.
+    /// The reason for each Region that could not be read or compared.
     pub(crate) unchecked: BTreeMap<String, String>,
     region_dependent: RegionDependentStatements,
 }
@@ -66,10 +57,38 @@ pub(crate) enum ChangeStatus {
 pub(crate) struct SkippedDifference {
     region: String,
     difference: Difference,
-    reason: &'static str,
+    reason: SkipReason,
     /// Set for a change that is skipped because of this effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     access: Option<AccessEffect>,
+}
+
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum SkipReason {
+    #[error("may widen access; needs --allow-widening")]
+    MayWiden,
+    #[error("its original is revoked; sync from the original's Region to withdraw it")]
+    OriginalRevoked,
+    #[error("the policy depends on its Region, so a copy may lock callers out or lift a Deny")]
+    MayLockOut,
+    #[error("the policy itself treats the Regions differently")]
+    UnequalByItself,
+    #[error("a grant that may replace this one is skipped")]
+    NotReplaced,
+    #[error("could not check whether its original is revoked")]
+    OriginalUnknown,
+    #[error("sync never changes a key's state")]
+    KeyState,
+    #[error("needs --prune")]
+    NeedsPrune,
+    #[error("the grant names this Region")]
+    GrantNamesRegion,
+}
+
+impl Serialize for SkipReason {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
 }
 
 impl SyncPlan {
@@ -91,7 +110,6 @@ impl SyncPlan {
         for (region, verdict) in regions {
             match verdict {
                 RegionVerdict::Same => {}
-                RegionVerdict::Unknown { reason } if reason == UNDECIDABLE => {}
                 RegionVerdict::Unknown { reason } => _ = plan.unchecked.insert(region, reason),
                 RegionVerdict::Different { differences } => {
                     let effects: Vec<_> = differences
@@ -144,7 +162,7 @@ impl SyncPlan {
     pub(crate) fn withheld(&self) -> usize {
         self.skipped
             .iter()
-            .filter(|it| it.reason == MAY_WIDEN)
+            .filter(|it| it.reason == SkipReason::MayWiden)
             .count()
     }
 
@@ -152,18 +170,23 @@ impl SyncPlan {
     pub(crate) fn leaves_grant(&self) -> bool {
         self.skipped
             .iter()
-            .any(|it| [ORIGINAL_REVOKED, NOT_REPLACED].contains(&it.reason))
+            .any(|it| [SkipReason::OriginalRevoked, SkipReason::NotReplaced].contains(&it.reason))
     }
 
-    /// Returns whether a policy stays different, because a copy is unsafe or would not help.
+    /// Returns whether a policy stays different, because a copy is unsafe. Equal policies that
+    /// treat the Regions differently do not count: their author chose that.
     pub fn leaves_policy(&self) -> bool {
         self.skipped
             .iter()
-            .any(|it| [MAY_LOCK_OUT, UNEQUAL_BY_ITSELF].contains(&it.reason))
+            .any(|it| it.reason == SkipReason::MayLockOut)
     }
 
     pub(crate) fn is_complete(&self) -> bool {
-        self.unchecked.is_empty() && self.skipped.iter().all(|it| it.reason != ORIGINAL_UNKNOWN)
+        self.unchecked.is_empty()
+            && self
+                .skipped
+                .iter()
+                .all(|it| it.reason != SkipReason::OriginalUnknown)
     }
 
     fn add(
@@ -179,7 +202,7 @@ impl SyncPlan {
                 if !difference.is_copy_of_revoked_grant()
                     && self.withholds_replacement(&region, &difference) =>
             {
-                (NOT_REPLACED, None)
+                (SkipReason::NotReplaced, None)
             }
             Ok((operation, input)) => {
                 if options.may_widen || access.widens == AccessVerdict::No {
@@ -193,7 +216,7 @@ impl SyncPlan {
                         status,
                     });
                 }
-                (MAY_WIDEN, Some(access))
+                (SkipReason::MayWiden, Some(access))
             }
         };
         self.skipped.push(SkippedDifference {
@@ -208,7 +231,7 @@ impl SyncPlan {
         self.skipped.iter().any(|it| match (&it.difference, extra) {
             (Difference::MissingGrant { terms: new, .. }, Difference::ExtraGrant { terms, .. }) => {
                 it.region == region
-                    && it.reason != ORIGINAL_REVOKED
+                    && it.reason != SkipReason::OriginalRevoked
                     && new.get("GranteePrincipal") == terms.get("GranteePrincipal")
             }
             _ => false,
@@ -221,21 +244,21 @@ fn request(
     key: &str,
     difference: &Difference,
     prune: bool,
-) -> Result<(&'static str, Value), &'static str> {
+) -> Result<(&'static str, Value), SkipReason> {
     use Difference::*;
     Ok(match difference {
-        State { .. } => return Err("sync never changes a key's state"),
+        State { .. } => return Err(SkipReason::KeyState),
         ExtraGrant { id, .. } if prune || difference.is_copy_of_revoked_grant() => {
             ("RevokeGrant", json!({"KeyId": key, "GrantId": id}))
         }
         ExtraGrant { original, .. } | MissingGrant { original, .. }
             if *original == Some(OriginalGrant::Unknown) =>
         {
-            return Err(ORIGINAL_UNKNOWN);
+            return Err(SkipReason::OriginalUnknown);
         }
-        ExtraGrant { .. } => return Err("needs --prune"),
+        ExtraGrant { .. } => return Err(SkipReason::NeedsPrune),
         ExtraTag { .. } | ExtraAlias { .. } | AliasTarget { .. } if !prune => {
-            return Err("needs --prune");
+            return Err(SkipReason::NeedsPrune);
         }
         Tag { name, expected, .. } => {
             let tag = json!({"TagKey": name, "TagValue": expected});
@@ -255,7 +278,7 @@ fn request(
             original: Some(OriginalGrant::Revoked),
             ..
         } => {
-            return Err(ORIGINAL_REVOKED);
+            return Err(SkipReason::OriginalRevoked);
         }
         MissingGrant {
             name_of_copy,
@@ -264,7 +287,7 @@ fn request(
         } => {
             let name = name_of_copy
                 .as_deref()
-                .ok_or("the grant names this Region")?;
+                .ok_or(SkipReason::GrantNamesRegion)?;
             let mut input = terms.as_object().cloned().unwrap_or_default();
             input.insert("KeyId".to_owned(), key.into());
             input.insert("Name".to_owned(), name.into());
@@ -278,11 +301,11 @@ fn request(
         } if uncovered((expected, &key.region), (actual, &key.region)).is_empty()
             && uncovered((actual, &key.region), (expected, &key.region)).is_empty() =>
         {
-            return Err(UNEQUAL_BY_ITSELF);
+            return Err(SkipReason::UnequalByItself);
         }
         Policy {
             may_lock_out: true, ..
-        } => return Err(MAY_LOCK_OUT),
+        } => return Err(SkipReason::MayLockOut),
         Policy { expected, .. } => (
             "PutKeyPolicy",
             json!({"KeyId": key, "PolicyName": "default", "Policy": expected.to_string()}),

@@ -169,7 +169,7 @@ fn a_deny_that_names_the_target_is_pushed() {
 }
 
 #[test]
-fn a_sync_fails_if_it_leaves_a_restriction_or_a_difference() {
+fn a_sync_fails_if_it_cannot_copy_a_policy_safely() {
     let [home, both] = [&[0][..], &[0, 1]].map(|it| in_regions("Allow", it));
     let mut always = home.clone();
     always.as_object_mut().unwrap().remove("Condition");
@@ -177,8 +177,13 @@ fn a_sync_fails_if_it_leaves_a_restriction_or_a_difference() {
     narrow["Action"] = "kms:Encrypt".into();
     let mut elsewhere = conditional("StringNotEquals", "aws:RequestedRegion", json!(REGIONS[0]));
     elsewhere["Effect"] = "Deny".into();
+    let deliberate = SyncPlan::new(compare(&pair(&[&home], &[&home]), 0), DEFAULT);
+    assert!(!deliberate.leaves_policy());
+    assert_eq!(
+        json!(deliberate)["skipped"][0]["reason"],
+        "the policy itself treats the Regions differently"
+    );
     for replicas in [
-        pair(&[&home], &[&home]),
         pair(&[&home], &[&both]),
         pair(&[&narrow], &[&always]),
         pair(&[&elsewhere], &[]),
@@ -225,7 +230,11 @@ fn a_pattern_is_unknown_only_if_it_may_tell_the_regions_apart() {
             verdicts,
             "{regions:?}"
         );
-        assert_eq!(sync(&mut replicas, 0, DEFAULT)["unchecked"], json!({}));
+        let plan = sync(&mut replicas, 0, DEFAULT);
+        assert_eq!(
+            [1, 2].map(|to| plan["unchecked"].get(REGIONS[to]).is_some()),
+            verdicts.map(|it| it == "unknown")
+        );
     }
 }
 
