@@ -3,7 +3,7 @@
 //! `kms-ops/src/due.rs`.
 
 use kms_ops::{Env, Settings, due_proposals, identity_replication};
-use kms_state::Deadline;
+use kms_state::{Deadline, State};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
@@ -11,6 +11,37 @@ use crate::{entropy::OsEntropy, group::Group, keyring::RegionKeyRing};
 
 /// Twice as often as Region time moves.
 const INTERVAL: Duration = Duration::from_millis(500);
+
+/// A periodic timer that also fires when the directory changes, since a new Region waits for keys.
+pub struct DirectoryTicks {
+    interval: tokio::time::Interval,
+    generation: Option<u64>,
+}
+
+impl DirectoryTicks {
+    /// The first tick is due at once.
+    pub fn new(period: Duration) -> Self {
+        let mut interval = tokio::time::interval(period);
+        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        Self {
+            interval,
+            generation: None,
+        }
+    }
+
+    /// Waits for the next tick or directory.
+    pub async fn tick(&mut self, group: &Group) {
+        let generation = |state: &State| state.directory().map(|it| it.generation);
+        let mut applied = group.watch_applied();
+        let changed = applied.wait_for(|it| generation(&it.state) != self.generation);
+        tokio::select! {
+            biased;
+            _ = self.interval.tick() => {}
+            Ok(_) = changed, if self.generation.is_some() => {}
+        }
+        self.generation = generation(&group.applied().state);
+    }
+}
 
 /// Runs until `stop`. Every node runs it; only the leader proposes, and `apply` refuses what is not
 /// due.
@@ -20,12 +51,11 @@ pub async fn run(
     settings: Arc<Settings>,
     stop: CancellationToken,
 ) {
-    let mut ticks = tokio::time::interval(INTERVAL);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = DirectoryTicks::new(INTERVAL);
     let mut after = None;
     let rounds = async {
         loop {
-            ticks.tick().await;
+            ticks.tick(&group).await;
             group.until_leader().await;
             let seen = group.applied().index;
             // Things fall due by entries, be it ticks. What waited for a sealed root key waits for

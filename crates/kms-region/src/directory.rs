@@ -21,6 +21,9 @@ use crate::{
     pending::Pending,
 };
 
+/// How much more often a Region is asked right after its invitation, while it is starting.
+const NEWCOMER_SPEEDUP: u64 = 5;
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DirectoryChanges {
     running: Option<Change>,
@@ -67,6 +70,13 @@ impl Next {
 impl DirectoryChanges {
     pub(crate) fn is_idle(&self) -> bool {
         self.running.is_none()
+    }
+
+    /// Returns the interval between requests to a Region that has just been invited.
+    pub(crate) fn newcomer_resend_ms(&self, cx: &Context) -> Option<u64> {
+        let running = self.running.as_ref()?;
+        (cx.now < running.ballot.deadline && running.awaits_newcomer(cx))
+            .then(|| cx.config.resend_ms.div_ceil(NEWCOMER_SPEEDUP))
     }
 
     /// An operator's command.
@@ -297,6 +307,7 @@ impl DirectoryChanges {
     /// Both directories have a say: the voters of the present one, because another change could be
     /// agreed on there, and those of the next one, because they go on from it.
     fn collect_acceptances(&mut self, cx: &mut Context) {
+        let resend_ms = self.newcomer_resend_ms(cx).unwrap_or(cx.config.pull_ms);
         let Some(running) = &mut self.running else {
             return;
         };
@@ -316,7 +327,7 @@ impl DirectoryChanges {
             return self.commit(cx, next, Command::ConcludeDirectory(Box::new(counted)));
         }
         // An invited Region may start from a backup, and waits only briefly for its denials (H2).
-        if question.is_due_within(cx, cx.config.pull_ms.min(cx.config.resend_most_ms)) {
+        if question.is_due_within(cx, resend_ms.min(cx.config.resend_most_ms)) {
             let both = present.voters.keys().chain(next.directory.voters.keys());
             let silent = both.filter(|region| **region != cx.region && !by.contains(*region));
             let silent: BTreeSet<Region> = silent.cloned().collect();
@@ -469,6 +480,16 @@ impl DirectoryChanges {
 }
 
 impl Change {
+    /// Returns `true` if no new majority exists without a Region that has not accepted yet.
+    fn awaits_newcomer(&self, cx: &Context) -> bool {
+        let (Phase::Accepting(next), Some(present)) = (&self.ballot.phase, cx.state.directory())
+        else {
+            return false;
+        };
+        next.acceptances.by.iter().eq(present.voters.keys())
+            && !next.directory.is_majority(&next.acceptances.by)
+    }
+
     fn withdraws(&self) -> bool {
         self.wanted == Some(DirectoryChange::Withdraw)
     }
@@ -506,7 +527,17 @@ impl Change {
                 false => DirectoryResult::OtherFirst { generation },
             });
         }
-        if cx.now < self.ballot.deadline || self.request.is_none() {
+        // The newcomer cannot start before the operator has its invitation.
+        let is_invitation = self.awaits_newcomer(cx)
+            && self
+                .wanted
+                .as_ref()
+                .zip(cx.state.next_directory())
+                .is_some_and(|(wanted, next)| {
+                    matches!(wanted, DirectoryChange::Add { .. })
+                        && self.is_made(&next.directory, wanted)
+                });
+        if (cx.now < self.ballot.deadline && !is_invitation) || self.request.is_none() {
             return None;
         }
         match &self.ballot.phase {

@@ -145,7 +145,9 @@ impl Machine {
             && self.learning.is_idle()
             && self.directory.is_idle()
             && self.survey.is_idle();
-        let repeat = (!idle).then(|| self.cx.now.plus_millis(self.cx.config.resend_ms));
+        let resend_ms = self.directory.newcomer_resend_ms(&self.cx);
+        let resend_ms = resend_ms.unwrap_or(self.cx.config.resend_ms);
+        let repeat = (!idle).then(|| self.cx.now.plus_millis(resend_ms));
         let pull = self.pulls.next_at().filter(|_| !self.learning.is_full());
         let identity = self.identity.next_at(&self.cx);
         let hint = self.hints.next_at(&self.cx);

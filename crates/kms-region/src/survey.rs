@@ -96,6 +96,17 @@ impl Survey {
         }
     }
 
+    /// A voter refuses an invited Region's requests until the directory is in force there.
+    pub(crate) fn on_announcement(&mut self, cx: &Context, from: &Region, generation: u64) {
+        let is_own = cx.state.directory().map(|it| it.generation) == Some(generation);
+        if is_own
+            && !cx.state.has_vote()
+            && let Some(reading) = self.reading.get_mut(from)
+        {
+            reading.question = Repeated::from_now(cx);
+        }
+    }
+
     pub(crate) fn on_page(
         &mut self,
         cx: &mut Context,

@@ -41,6 +41,7 @@ const TICK_DEADLINE: Duration = Duration::from_millis(800);
 ///
 /// A new Region serves from its first tick on. That comes with the first round in which the tasks
 /// that look once a second find a Region to lead: they take up its root key and begin its backups.
+/// A Region that joins a local cluster does not wait, because a request may be waiting for it.
 pub async fn until_time_begins(group: &Group) {
     let first_round = async {
         next_round(INTERVAL).await;
@@ -52,7 +53,7 @@ pub async fn until_time_begins(group: &Group) {
     let has_time = |applied: &Arc<Applied>| applied.state.region_time() != Timestamp::default();
     tokio::select! {
         // No round is waited for then: elected meanwhile, this node would date calls by that time.
-        _ = applied.wait_for(has_time) => {}
+        _ = applied.wait_for(|it| has_time(it) || is_added_in_tests(&it.state)) => {}
         () = first_round => {}
     }
 }
@@ -175,6 +176,11 @@ fn next(state: &State, clocks: Timestamp, confirmed: Timestamp) -> Command {
         true => Command::Tick { now: clocks },
         false => Command::ShowClocks { now: clocks },
     }
+}
+
+fn is_added_in_tests(state: &State) -> bool {
+    matches!(state.clock(), RegionClock::Virtual { .. })
+        && state.directory().is_some_and(|it| it.generation > 1)
 }
 
 fn is_alone_in_tests(state: &State) -> bool {

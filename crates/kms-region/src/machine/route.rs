@@ -106,7 +106,10 @@ impl Machine {
             }
             Message::DirectoryAccepted { answer } => self.directory.on_accepted(cx, &from, &answer),
             Message::DirectoryAsk => announce::on_ask(cx, &from),
-            Message::DirectoryLearn { directory } => announce::on_learn(cx, directory),
+            Message::DirectoryLearn { directory } => {
+                self.survey.on_announcement(cx, &from, directory.generation);
+                announce::on_learn(cx, directory);
+            }
             Message::Survey { after } => survey::answer(cx, &from, after),
             Message::SurveyPage {
                 after,

@@ -86,13 +86,15 @@ fn rule_12_a_fourth_region_comes_in_and_gets_a_key() {
 fn rule_12_a_single_region_grows_once_the_second_is_there() {
     let mut world = World::new(&["a"]);
     world.change_directory("a", add("b", 20), Force::Safe, 1);
-    world.settle(12_000);
+    world.settle(500);
     assert_eq!(
         world.directory_reports[&1],
         DirectoryResult::Unconfirmed {
             missing: missing(&["b"])
         }
     );
+    world.settle(12_000);
+    assert_eq!(world.directory("a").generation, 1, "both majorities count");
     let invitation = world.state("a").next_directory().unwrap().directory.clone();
     world.found("b", incarnation(20), invitation);
     world.settle(3_000);
