@@ -1,13 +1,18 @@
 """An eviction is visible until it is undone, and the forecast's commands repair what it finds."""
 
 import concurrent.futures
+import http.client
+import http.server
+import json
+import threading
 import time
 import urllib.request
 
 import pytest
+from botocore.config import Config
 
-from harness import prediction, releases, settings
-from harness.cluster import wait_until
+from harness import clients, prediction, releases, settings
+from harness.cluster import Cluster, meridian, wait_until
 from harness.production import EAST, WEST, WITNESS, Production, outcome
 
 READMIT = ["region", "readmit", WEST]
@@ -76,7 +81,7 @@ def test_a_repeated_promotion_waits_for_the_first(tmp_path):
     with Production(tmp_path, scheduled_backups=False) as site, concurrent.futures.ThreadPoolExecutor() as pool:
         site.kill(EAST, WITNESS)
         attempts = [pool.submit(site.run, *PROMOTE, check=False) for _ in range(2)]
-        wait_until(lambda: "is under way" in audit_log(site, WEST), "one attempt meets the other")
+        wait_until(lambda: audit_log(site, WEST).count("RegionPromote") >= 2, "one attempt meets the other")
         site.start(*site.of(WITNESS))
         results = [it.result() for it in attempts]
         assert all("is under way" not in it.stdout for it in results) and any(it.returncode == 0 for it in results)
@@ -111,3 +116,41 @@ def test_a_forecast_covers_ten_thousand_keys(tmp_path):
             seconds.append(time.monotonic() - began)
         print(f"the forecast takes {seconds[1]:.2f} s, {seconds[1] / seconds[0]:.1f} times as long as `status`")
         assert prediction.predicted(answer["if_lost"][EAST]).decrypt == keys
+
+
+@pytest.mark.full
+def test_an_account_is_skipped_only_if_kms_denies_reading_it(tmp_path):
+    cluster, other, failing = Cluster(tmp_path / "data", (EAST, WEST), witness=True), "444455556666", threading.Event()
+
+    class Proxy(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            body = self.rfile.read(int(self.headers["content-length"]))
+            if not (failing.is_set() and other.encode() in body):
+                upstream = http.client.HTTPConnection(gateway.removeprefix("http://"))
+                upstream.request("POST", "/", body, dict(self.headers))
+                response = upstream.getresponse()
+                self.wfile.write(b"HTTP/1.0 %d X\r\n\r\n%s" % (response.status, response.read()))
+                upstream.close()
+
+    def verdict():
+        flags = ["--data-dir", cluster.data_dir, "--endpoint", f"http://127.0.0.1:{proxy.server_port}", "--json"]
+        return json.loads(meridian("status", "--if-lost", EAST, *flags, env=cluster.env(), check=False).stdout)[
+            "verdict"
+        ]
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as proxy:
+        threading.Thread(target=proxy.serve_forever).start()
+        try:
+            cluster.up()
+            gateway = cluster.gateway()
+            clients.multi_region_key(cluster, EAST, WEST)
+            kms = clients.client(
+                "kms", gateway, EAST, {"aws_access_key_id": other, "aws_secret_access_key": "test"}, Config()
+            )
+            kms.replicate_key(KeyId=kms.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"], ReplicaRegion=WEST)
+            wait_until(lambda: verdict() == "survives", "the replicas are usable")
+            failing.set()
+            assert verdict() == "unknown"
+        finally:
+            proxy.shutdown()
+            cluster.end()

@@ -23,6 +23,10 @@ def expect(site, *kinds):
 
 
 def rekey(site, region, *flags):
+    return finish_rekey(site, begin_rekey(site, region, *flags)[0])
+
+
+def begin_rekey(site, region, *flags):
     (files := site.path("files")).mkdir()
     copies = [shutil.copy(site.of(region)[0].directory / name, files) for name in ("root.key", "signing.key")]
     command = ["region", "rekey", region, "--files", files, "--confirm", region, *flags]
@@ -30,6 +34,10 @@ def rekey(site, region, *flags):
     for node in site.of(region):
         for copy in copies:
             install(files / copy, node.directory)
+    return command, files
+
+
+def finish_rekey(site, command):
     return wait_until(lambda: site.run(*command, check=False).stdout, "the nodes have read their keys", every_s=0.5)
 
 
@@ -113,3 +121,26 @@ def test_a_routine_rekey_lists_the_credentials_and_raises_no_alarm(tmp_path):
         assert site.root_key[0] in said and "key-material" not in said and "signing-key" not in said
         assert "stolen" not in site.alarms()
         assert "signing-key" in site.fails("secrets", "--stolen-node", EAST) and "stolen" in site.alarms()
+
+
+@pytest.mark.full
+def test_a_theft_is_recorded_by_a_run_that_continues_after_the_signing_key_has_changed(tmp_path):
+    with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
+        command, files = begin_rekey(site, EAST)
+        journal = files / "rekey-in-progress.json"
+        unfinished = journal.read_bytes()
+        finish_rekey(site, command)
+        journal.write_bytes(unfinished)
+        site.run(*command, "--stolen")
+        assert exposed(site) == {"issuer", "credential", "sessions"}
+
+
+@pytest.mark.full
+def test_stolen_sessions_stay_listed_if_a_node_may_have_accepted_the_credential(tmp_path):
+    with Production(tmp_path, scheduled_backups=False) as site:
+        site.fails("secrets", "--stolen-kit")
+        site.kill(WEST)
+        site.fails("secrets", "--acknowledge", "credential")
+        rekey(site, EAST)
+        listed = {it["kind"]: it["regions"] for it in site.json("secrets", check=False)["exposed"]}
+        assert "credential" not in listed and listed.get("sessions") == [EAST]

@@ -455,9 +455,8 @@ impl AdminHandler for Admin {
         let reply = self
             .audited("RegionRekey", parameters, self.rekey_region(&request))
             .await?;
-        if request.region == self.config.region.as_str()
-            && request.verifying_key != domain_keys::known_signing_key(&before)
-        {
+        let key = self.group.applied().state.own_verifying_key();
+        if request.stolen_credentials_replaced && key != before.own_verifying_key() {
             self.end_stolen_sessions(before).await?;
         }
         Ok(reply)

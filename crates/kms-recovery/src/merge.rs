@@ -136,12 +136,8 @@ impl<'a> Sources<'a> {
 
     /// Returns the state with the newest IAM records.
     pub fn newest_identity(&self) -> Option<&State> {
-        self.states().max_by_key(|state| {
-            (
-                state.identity().position(),
-                state.identity_home().map(|(home, _)| home) == state.region(),
-            )
-        })
+        self.states()
+            .max_by_key(|state| (state.identity().position(), state.is_identity_home()))
     }
 
     /// Returns `true` if any source has this material.

@@ -12,8 +12,7 @@
 //! its epoch, so that nobody stays ahead of it on the history that ended with the old home.
 
 use kms_state::{
-    Command, Identity, IdentityChange, IdentityCopy, IdentityEntry, Outcome, Position,
-    iam::{Stored, identity_key_id},
+    Command, Identity, IdentityChange, IdentityCopy, IdentityEntry, Outcome, Position, iam::Stored,
 };
 use kms_types::{Region, Timestamp};
 use std::{collections::BTreeMap, sync::Arc};
@@ -169,7 +168,7 @@ impl IdentitySync {
         position: &Position,
         copy: Option<(Position, u32)>,
     ) {
-        if !is_home(cx) {
+        if !cx.state.is_identity_home() {
             return;
         }
         let begun = self.copies.get(from);
@@ -231,7 +230,7 @@ impl IdentitySync {
 
 /// Tells everybody how far the records have come.
 pub(crate) fn hint_if_home(cx: &mut Context) {
-    if is_home(cx) {
+    if cx.state.is_identity_home() {
         for to in cx.others() {
             let position = cx.state.identity().position().clone();
             cx.send(&to, Message::IdentityHint { position });
@@ -253,14 +252,6 @@ fn changes_after(cx: &Context, position: &Position) -> Option<Vec<IdentityEntry>
 /// A promise of a higher epoch does not end the following. It may never be used, as that of a
 /// restored former home, and the home's revocations must arrive meanwhile.
 fn followed_home(cx: &Context) -> Option<&Region> {
-    let record = cx
-        .state
-        .committed(&identity_key_id(cx.state.deployment()?))?;
+    let record = cx.state.identity_record()?;
     Some(&record.primary).filter(|home| **home != cx.region)
-}
-
-fn is_home(cx: &Context) -> bool {
-    cx.state
-        .identity_home()
-        .is_some_and(|(home, _)| *home == cx.region)
 }

@@ -2,4 +2,5 @@
 
 pub mod facts;
 pub mod forecast;
+pub mod identity;
 pub mod secrets;

@@ -179,6 +179,11 @@ impl StolenFile {
 }
 
 impl SecretEntry {
+    /// Returns `true` if `name` is that of a secret of one of these kinds.
+    pub fn is_among(name: &str, kinds: &[SecretKind]) -> bool {
+        Self::parse(name).is_some_and(|(entry, _)| kinds.contains(&entry.kind))
+    }
+
     /// Splits `KIND` or `KIND:ID`.
     pub fn parse(name: &str) -> Option<(&'static Self, &str)> {
         let (kind, id) = name.split_once(':').unwrap_or((name, ""));

@@ -1,11 +1,12 @@
 //! Finds what a caller who fails over would miss in a replica.
 
 use futures::future::join_all;
-use kms_client::AwsEnvironment;
+use kms_client::{AwsEnvironment, CallError};
 use kms_types::KeyArn;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{
+    Error,
     api::{ApiArgs, KmsApi},
     comparison::{KeyComparison, RegionVerdict},
     difference::Difference,
@@ -51,6 +52,15 @@ impl ReplicaComparer {
         }
     }
 
+    /// Returns `true` if KMS itself denies reading the key's policy, as it does to other accounts.
+    pub async fn is_denied(&self, key: &KeyArn) -> bool {
+        let input = json!({"KeyId": key.to_string(), "PolicyName": "default"});
+        let read = self
+            .0
+            .read::<Value>(key.region.as_str(), "GetKeyPolicy", &input);
+        matches!(read.await, Err(Error::Call(error)) if is_denial(&error))
+    }
+
     /// Returns what each other Region lacks of the settings in `from`, and what is unknown.
     pub fn gaps(
         key: &str,
@@ -77,6 +87,10 @@ impl ReplicaComparer {
         }
         gaps
     }
+}
+
+fn is_denial(error: &CallError) -> bool {
+    matches!(error, CallError::Refused { .. }) && !error.is_retryable()
 }
 
 fn gap(difference: Difference) -> Option<AccessGap> {

@@ -191,15 +191,6 @@ pub(super) fn signing_keys(keyring: &RegionKeyRing) -> Vec<String> {
     names.map(|key| hex::encode(key.0)).collect()
 }
 
-/// By which key other Regions know this one.
-pub(super) fn known_signing_key(state: &State) -> String {
-    let voters = state.directory().map(|directory| &directory.voters);
-    let own = voters.zip(state.region());
-    let own = own.and_then(|(voters, region)| voters.get(region));
-    own.map(|voter| hex::encode(voter.verifying_key.0))
-        .unwrap_or_default()
-}
-
 /// Which keys the Region lies under, and how far it has come in going over to newer ones.
 pub(super) fn status(state: &State) -> Vec<pb::DomainKeyStatus> {
     let versions = state.domain_versions().into_iter();

@@ -63,13 +63,12 @@ impl Admin {
     }
 
     /// A new signing key ends the Region's sessions. That locks a thief out only if, in the state
-    /// `before` it, no stolen credential could get new ones.
+    /// `before` it, no stolen credential could get new ones. This node knows only its own
+    /// configuration, so the operator's command must have asked the others.
     pub(super) async fn end_stolen_sessions(&self, before: State) -> Reply<()> {
         let of_kinds = |kinds: &[SecretKind]| {
             let mut notices = recorded(&before);
-            notices.retain(|it| {
-                SecretEntry::parse(&it.0).is_some_and(|it| kinds.contains(&it.0.kind))
-            });
+            notices.retain(|it| SecretEntry::is_among(&it.0, kinds));
             notices
         };
         let sessions = of_kinds(&[SecretKind::Sessions]);

@@ -8,7 +8,6 @@ use kms_types::Region;
 use std::time::Duration;
 
 use super::{Admin, Reply, aside, done, parse};
-use crate::keys::access_keys::is_home;
 
 const READMISSION_LIMIT: Duration = Duration::from_secs(20);
 
@@ -67,7 +66,7 @@ impl Admin {
         let name = voter.incarnation.to_string();
         let mark = [(name.clone(), Notice::KeptOut)];
         if request.keep_out {
-            if is_home(&state) && state.evicted_from_identity().all(|it| *it.0 != region) {
+            if state.is_identity_home() && state.evicted_from_identity().all(|it| *it.0 != region) {
                 return Err(AdminError::Refused(format!("`{region}` is not evicted")));
             }
             self.change_notices(&mark, &[]).await?;
@@ -124,7 +123,7 @@ pub(super) fn alarms(state: &State) -> impl Iterator<Item = String> {
     let evicted = state
         .evicted_from_identity()
         .filter(|(region, incarnation)| {
-            (is_home(state) || state.region() == Some(region))
+            (state.is_identity_home() || state.region() == Some(region))
                 && state.notice(&incarnation.to_string()).is_none()
         });
     evicted.map(|(region, _)| {

@@ -5,11 +5,17 @@ use kms_crypto::RecoveryKey;
 use kms_region::{KeyResult, OrderedAction, PromoteScope};
 use kms_state::State;
 use kms_types::{KeyId, Region};
-use std::collections::{BTreeMap, HashMap};
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep};
 use zeroize::Zeroizing;
 
 use super::{Admin, Reply, done, driver, other_action};
-use crate::keys::access_keys::{self};
+
+const EARLIER_COMMAND_LIMIT: Duration = Duration::from_secs(30);
+const EARLIER_COMMAND_PAUSE: Duration = Duration::from_millis(500);
 
 impl Admin {
     pub(super) async fn evict(&self, request: &pb::RegionEvictRequest) -> Reply<pb::ChangeReply> {
@@ -65,11 +71,11 @@ impl Admin {
         };
         let recovery = recovery_key(request)?;
         let order = request.signed_order()?;
-        let promoting = self.region.promote(scope.clone(), force, order);
-        let results = promoting.await.map_err(driver)?;
+        let attempt = || self.region.promote(scope.clone(), force, order.clone());
+        let results = promote_in_turn(attempt).await.map_err(driver)?;
         let state = self.group.applied().state.clone();
         // A home that was promoted without the key is given it later.
-        let is_given = recovery.is_some() && access_keys::is_home(&state);
+        let is_given = recovery.is_some() && state.is_identity_home();
         let access_keys = match is_given || moved_home(&results, &state) {
             true => self.access_keys.after_promotion(recovery.as_ref()).await,
             false => String::new(),
@@ -89,6 +95,23 @@ impl Admin {
             keys_elsewhere: Some(pb::KeysElsewhere { counts }),
         })
     }
+}
+
+/// The Region continues an interrupted command, and refuses its keys to a second one meanwhile.
+async fn promote_in_turn<E, F: Future<Output = Result<BTreeMap<KeyId, KeyResult>, E>>>(
+    mut attempt: impl FnMut() -> F,
+) -> F::Output {
+    let began = Instant::now();
+    let mut results = attempt().await?;
+    while results.values().any(|it| *it == KeyResult::InProgress)
+        && began.elapsed() < EARLIER_COMMAND_LIMIT
+    {
+        sleep(EARLIER_COMMAND_PAUSE).await;
+        // An attempt omits the keys that no longer have the lost primary.
+        results.retain(|_, result| is_promoted(result));
+        results.extend(attempt().await?);
+    }
+    Ok(results)
 }
 
 /// Counts the keys of `lost` that only other Regions can take over, by each such Region: some
@@ -138,5 +161,24 @@ pub(super) fn scope_name(request: &pb::RegionPromoteRequest) -> String {
         Some(What::Key(key)) => format!("key {key}"),
         Some(What::LostRegion(region)) => format!("keys whose primary is {region}"),
         None => String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use KeyResult::{AlreadyPrimary, InProgress, NotVoter};
+
+    #[tokio::test]
+    async fn a_promotion_waits_for_the_keys_of_an_earlier_one_and_keeps_its_own_results() {
+        let [a, b, c] =
+            [1, 2, 3].map(|n| KeyId::from_random(kms_types::KeyIdKind::MultiRegion, [n; 16]));
+        let mut attempts = [
+            BTreeMap::from([(a, AlreadyPrimary), (b, InProgress), (c, InProgress)]),
+            BTreeMap::from([(c, NotVoter)]),
+        ]
+        .into_iter();
+        let results = promote_in_turn(|| std::future::ready(attempts.next().ok_or(()))).await;
+        assert_eq!(results, Ok([(a, AlreadyPrimary), (c, NotVoter)].into()));
     }
 }

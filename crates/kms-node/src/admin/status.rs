@@ -86,7 +86,10 @@ impl Admin {
             root_key_tokens: self.root_tokens.holding(),
             own_root_key: domain_keys::own_root_key(&self.access_keys.keyring),
             signing_keys: domain_keys::signing_keys(&self.access_keys.keyring),
-            known_signing_key: domain_keys::known_signing_key(&state),
+            known_signing_key: state
+                .own_verifying_key()
+                .map(|it| hex::encode(it.0))
+                .unwrap_or_default(),
             backup: self.last_backup(),
             deployment: self.config.deployment.to_string(),
             version: env!("CARGO_PKG_VERSION").into(),

@@ -125,9 +125,7 @@ pub(crate) fn is_superseded(
     from_home: impl FnOnce() -> Option<SigningSecret>,
 ) -> bool {
     let compare = || {
-        let own = view
-            .region()
-            .filter(|_| !crate::keys::access_keys::is_home(view))?;
+        let own = view.region().filter(|_| !view.is_identity_home())?;
         let last_day = view
             .identity()
             .access_key_secret(id)?

@@ -65,16 +65,11 @@ impl Situation {
             position: state.identity().position().clone(),
             generation: state.directory().map(|directory| directory.generation),
             today: iam::access_key_day(state),
-            is_home: is_home(state),
+            is_home: state.is_identity_home(),
             trust_root: state.trust_root().map(|root| root.version),
             domain_key: state.domain_versions().last().copied(),
         }
     }
-}
-
-pub(crate) fn is_home(state: &State) -> bool {
-    let home = state.identity_home().map(|(home, _)| home);
-    home.is_some() && home == state.region()
 }
 
 impl AccessKeys {
@@ -84,12 +79,11 @@ impl AccessKeys {
     }
 
     async fn keep_renewed(&self) {
-        let mut ticks = tokio::time::interval(INTERVAL);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticks = kms_engine::timers::DirectoryTicks::new(INTERVAL);
         let mut settled = None;
         loop {
             self.group.until_leader().await;
-            ticks.tick().await;
+            ticks.tick(&self.group).await;
             let seen = self.group.applied().index;
             let state = self.group.applied().state.clone();
             let situation = Situation::of(&state);
@@ -135,7 +129,7 @@ impl AccessKeys {
             let is_stored = |it: &iam::ConfiguredSecret<'_>| {
                 state.identity().access_key_secret(it.id).is_some()
             };
-            let is_replica = state.identity_home().is_some() && !is_home(&state);
+            let is_replica = state.identity_home().is_some() && !state.is_identity_home();
             if is_replica || self.configured.secrets().iter().all(is_stored) {
                 return;
             }
@@ -149,7 +143,7 @@ impl AccessKeys {
         secrets: &[RestoredSecret],
     ) -> Result<String, &'static str> {
         let state = self.group.applied().state.clone();
-        if !is_home(&state) {
+        if !state.is_identity_home() {
             return Err("this Region is not the identity home yet");
         }
         self.keyring.follow(&state);
@@ -286,7 +280,7 @@ impl AccessKeys {
     pub(crate) async fn after_promotion(&self, recovery: Option<&RecoveryKey>) -> String {
         // What made it the home is agreed on, and applied here in a moment.
         for _ in 0..ATTEMPTS {
-            if is_home(&self.group.applied().state) {
+            if self.group.applied().state.is_identity_home() {
                 break;
             }
             tokio::time::sleep(PAUSE).await;

@@ -55,9 +55,12 @@ impl AccessKeys {
         };
         let plain = |id: &str| notice(id, 0, Vec::new());
         let secrets = state.identity().access_key_secrets();
+        let signing_key = state
+            .own_verifying_key()
+            .map_or(Vec::new(), |it| it.0.into());
         let domain = state.domain_versions().last().copied();
         match entry.kind {
-            SecretKind::SigningKey => vec![notice("", 0, signing_key(state))],
+            SecretKind::SigningKey => vec![notice("", 0, signing_key)],
             SecretKind::Issuer => vec![notice("", retired_authorities(state), Vec::new())],
             SecretKind::Authority
             | SecretKind::Operator
@@ -68,7 +71,7 @@ impl AccessKeys {
             // A witness has none of the others.
             _ if domain.is_none() => Vec::new(),
             // The Region may already list the new root key, so the whole rekey is awaited.
-            SecretKind::RootKey => vec![notice("", 0, signing_key(state))],
+            SecretKind::RootKey => vec![notice("", 0, signing_key)],
             SecretKind::DomainKey | SecretKind::KeyMaterial => {
                 Vec::from_iter(domain.map(|it| notice("", it, Vec::new())))
             }
@@ -104,14 +107,15 @@ impl AccessKeys {
         else {
             return true;
         };
+        let has_same_signing_key = state
+            .own_verifying_key()
+            .is_none_or(|it| *fingerprint == it.0);
         let has_same_domain_key = || state.domain_versions().last() <= Some(version);
         match entry.kind {
             SecretKind::Authority => state.trust_root().is_none_or(|it| it.authorities.len() > 1),
             SecretKind::Issuer => retired_authorities(state) <= *version,
-            SecretKind::SigningKey => signing_key(state) == *fingerprint,
-            SecretKind::RootKey => {
-                signing_key(state) == *fingerprint || state.root_keys().len() > 1
-            }
+            SecretKind::SigningKey => has_same_signing_key,
+            SecretKind::RootKey => has_same_signing_key || state.root_keys().len() > 1,
             SecretKind::DomainKey => has_same_domain_key(),
             SecretKind::KeyMaterial => {
                 let since = state
@@ -184,21 +188,6 @@ impl AccessKeys {
             }
         }
     }
-}
-
-fn signing_key(state: &State) -> Vec<u8> {
-    let own = || {
-        Some(
-            state
-                .directory()?
-                .voters
-                .get(state.region()?)?
-                .verifying_key
-                .0
-                .to_vec(),
-        )
-    };
-    own().unwrap_or_default()
 }
 
 fn retired_authorities(state: &State) -> u32 {

@@ -77,8 +77,7 @@ impl DenialSummary {
             subjects.extend((operator_denials(state) > 0).then_some(Subject::Operators));
             // A witness serves no requests.
             if directory.is_data(caller) {
-                let is_home = state.identity_home().map(|(home, _)| home) == state.region();
-                subjects.extend(is_home.then_some(Subject::Iam));
+                subjects.extend(state.is_identity_home().then_some(Subject::Iam));
                 subjects.extend(newest_records(state).map(Subject::Record));
             }
         }

@@ -173,8 +173,7 @@ pub fn access_key_renewals(
     recovery: Option<&RecoveryKey>,
     most: usize,
 ) -> Vec<Proposal> {
-    let is_home = view.identity_home().map(|(home, _)| home) == view.region();
-    if !is_home || view.region().is_none() {
+    if !view.is_identity_home() {
         return Vec::new();
     }
     let is_configured = |id: &str| configured.iter().any(|known| known.id == id);

@@ -39,6 +39,12 @@ impl State {
         self.committed(&identity_key_id(self.deployment()?))
     }
 
+    /// Returns `true` if this Region takes changes of identity records.
+    pub fn is_identity_home(&self) -> bool {
+        self.identity_home()
+            .is_some_and(|(home, _)| Some(home) == self.region())
+    }
+
     /// Returns the voters that an operator has evicted from the identity key.
     pub fn evicted_from_identity(
         &self,

@@ -127,6 +127,11 @@ impl State {
         self.meta().map(|m| &m.directory)
     }
 
+    /// Returns the key by which other Regions verify this one's messages.
+    pub fn own_verifying_key(&self) -> Option<kms_crypto::VerifyingKey> {
+        Some(self.directory()?.voters.get(self.region()?)?.verifying_key)
+    }
+
     /// The next directory that this Region has accepted, while it is not known to be agreed on.
     pub fn next_directory(&self) -> Option<&ProposedDirectory> {
         self.meta()?.next.accepted.as_deref()

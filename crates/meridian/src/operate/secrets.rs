@@ -108,7 +108,19 @@ impl<'a> Theft<'a> {
 
     /// Raises the alarm. A failure must not hold up the replacement of the stolen keys.
     pub(crate) async fn report(self, access: &Access) {
-        let reported = Exposures::query(access, |region| self.request(region, true)).await;
+        self.report_except(access, &[]).await;
+    }
+
+    /// Like [`Self::report`], but leaves out kinds whose present secrets are already the new ones.
+    pub(crate) async fn report_except(self, access: &Access, replaced: &[SecretKind]) {
+        let reported = Exposures::query(access, |region| {
+            let mut request = self.request(region, true);
+            request
+                .stolen
+                .retain(|name| !SecretEntry::is_among(name, replaced));
+            request
+        })
+        .await;
         for why in reported.unchecked {
             say_err!(
                 "WARNING: the theft may raise no alarm in {}. `meridian secrets --help` says \
@@ -171,6 +183,16 @@ impl Exposures {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.found.is_empty()
+    }
+
+    /// Returns `true` if no node can give a thief a session, which would work in every Region.
+    pub(crate) fn are_credentials_replaced(&self) -> bool {
+        let kinds = [SecretKind::Credential, SecretKind::AccessKey];
+        self.unchecked.is_empty()
+            && !self
+                .found
+                .keys()
+                .any(|it| SecretEntry::is_among(it, &kinds))
     }
 
     /// Asks every node, because each has its own configured credentials.
@@ -257,6 +279,28 @@ impl Exposures {
         }
         for why in &self.unchecked {
             say!("Could not check {}.", escape_text(why));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_replaced_only_if_every_node_says_so() {
+        for (name, unchecked, expected) in [
+            ("sessions", None, true),
+            ("sessions", Some("eu-west-1"), false),
+            ("credential:AKIA1", None, false),
+            ("access-key:AKIA2", None, false),
+        ] {
+            let exposures = Exposures {
+                found: [(name.to_owned(), BTreeSet::new())].into(),
+                unchecked: unchecked.into_iter().map(str::to_owned).collect(),
+                is_assumed: false,
+            };
+            assert_eq!(exposures.are_credentials_replaced(), expected, "{name}");
         }
     }
 }

@@ -95,12 +95,15 @@ pub(super) async fn compare(
             kms_os::say_err!("Compared {} of {} keys.", done + 1, keys.len());
         }
     }
-    // No credential can read the key policies of two accounts.
-    let foreign = errors.extract_if(.., |(account, _), _| {
-        !readable.is_empty() && !readable.contains(account)
-    });
-    let skipped =
-        BTreeSet::from_iter(foreign.map(|((account, _), _)| format!("account {account}")));
+    // No credential can read the key policies of two accounts, but a timeout proves nothing.
+    let samples = BTreeMap::from_iter(keys.values().flatten().map(|it| (it.account, it)));
+    let mut skipped = Vec::new();
+    for (account, key) in samples {
+        if !readable.is_empty() && !readable.contains(&account) && comparer.is_denied(key).await {
+            errors.retain(|(owner, _), _| *owner != account);
+            skipped.push(format!("account {account}"));
+        }
+    }
     let example = errors.first_key_value().map(|((_, key), why)| {
         format!(
             "the aliases and permissions of {} keys, such as {key}: {why}",
@@ -108,7 +111,7 @@ pub(super) async fn compare(
         )
     });
     NotCompared {
-        skipped: Vec::from_iter(skipped),
+        skipped,
         failed: Vec::from_iter(example),
     }
 }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use kms_admin::{
-    AdminClient, AdminError,
+    AdminClient,
     access::Access,
     admin_messages::{self as messages, cost_request::Command},
     confirm::ConfirmArgs,
@@ -11,11 +11,10 @@ use kms_admin::{
 };
 use kms_os::{say, say_err};
 use kms_recovery::merge::Sources;
-use kms_region::KeyResult;
+use kms_risk::identity::IdentityOutlook;
 use kms_types::{KeyId, Region};
 use serde_json::json;
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
-use tokio::time::{Instant, sleep};
+use std::{collections::BTreeMap, path::PathBuf};
 
 use super::WHY_IT_TAKES_LONG;
 use crate::{
@@ -29,7 +28,6 @@ use crate::{
 
 /// A line for each key, up to so many.
 const MOST_LINES: usize = 20;
-const EARLIER_COMMAND_LIMIT: Duration = Duration::from_secs(30);
 
 /// Flags of `region promote`.
 #[derive(Debug, Args)]
@@ -137,18 +135,13 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     if let Some(path) = &args.how.recovery_key {
         request.recovery_key = read_seed(path)?.to_vec();
     }
-    let mut reply = patiently(promote_in_turn(&mut client, request), WHY_IT_TAKES_LONG).await?;
-    let mut is_stranded = false;
+    let mut reply = patiently(client.region_promote(request), WHY_IT_TAKES_LONG).await?;
     let restored = async {
         let Some(kit) = &kit else { return Ok(()) };
         // After the promotion, which must not wait for the right kit to be found.
         crate::cert::trust::check_online(&kit.authority, &DeploymentView::of(&mut client).await?)?;
         let promoted = kit.read_region(&mut client).await?;
-        let state = promoted.state();
-        is_stranded = state
-            .identity_record()
-            .is_some_and(|it| it.active_members().eq(lost));
-        if state.identity_home().map(|(home, _)| home) == state.region() {
+        if promoted.state().is_identity_home() {
             let secrets = Sources(vec![&promoted]).access_secrets(&kit.backup_keys()?);
             let report = kit.restore_secrets(&mut client, &secrets).await?;
             report.inspect(|report| reply.access_keys.clone_from(report));
@@ -165,17 +158,6 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     say::answer(args.how.json, &answer, || {
         print_keys(&keys, &reply.access_keys)
     });
-    if lost.is_some()
-        && let Some(facts) = print_outlook(access, lost).await
-        && facts.identity_home() == lost
-    {
-        match facts.identity_holders().next() {
-            Some(holder) => {
-                say_err!("warning: the identity home has not moved; {holder} has the identity key.")
-            }
-            None => is_stranded = true,
-        }
-    }
     if elsewhere.is_none() && args.key.is_none() {
         say_err!(
             "warning: this node's release does not check for keys that have no replica here. \
@@ -189,11 +171,9 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
              command with `--to {region}` to promote {count} of them."
         );
     }
-    if let Some(lost) = lost.filter(|_| is_stranded) {
-        let why = format!(
-            "no Region that responds has the identity key, so IAM cannot change. Start {lost}, or \
-            run `meridian recover --lost {lost}`; then run `meridian region readmit`"
-        );
+    if let Some(lost) = lost
+        && let Err(why) = check_identity_home(&mut client, access, lost).await
+    {
         if kit.is_some() || args.how.recovery_key.is_some() {
             return Err(Failure::Description(why));
         }
@@ -210,28 +190,31 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     }
 }
 
-/// The node continues an interrupted command, and refuses its keys to a second one meanwhile.
-async fn promote_in_turn(
+/// Prints the outlook, and fails unless a survivor is, or can become, the identity home.
+async fn check_identity_home(
     client: &mut AdminClient,
-    request: messages::RegionPromoteRequest,
-) -> Result<messages::RegionPromoteReply, AdminError> {
-    let began = Instant::now();
-    let in_progress = KeyResult::InProgress.to_string();
-    let mut reply = client.region_promote(request.clone()).await?;
-    while reply.keys.iter().any(|it| it.detail == in_progress)
-        && began.elapsed() < EARLIER_COMMAND_LIMIT
-    {
-        sleep(Duration::from_secs(1)).await;
-        let earlier = std::mem::replace(&mut reply, client.region_promote(request.clone()).await?);
-        // A reply omits the keys that no longer have the lost primary.
-        reply
-            .keys
-            .extend(earlier.keys.into_iter().filter(|it| it.promoted));
-        if reply.access_keys.is_empty() {
-            reply.access_keys = earlier.access_keys;
+    access: Access,
+    lost: &Region,
+) -> Result<(), String> {
+    let facts = print_outlook(access, Some(lost)).await;
+    let status = client.status(messages::StatusRequest::default()).await;
+    let home = status.ok().and_then(|it| it.identity_home.parse().ok());
+    match IdentityOutlook::after_loss(lost, home.as_ref(), facts.as_ref()) {
+        IdentityOutlook::Unaffected => Ok(()),
+        IdentityOutlook::CanMoveTo(holder) => {
+            say_err!("warning: the identity home has not moved; {holder} has the identity key.");
+            Ok(())
         }
+        IdentityOutlook::Stranded => Err(format!(
+            "no Region that responds has the identity key, so IAM cannot change. Start {lost}, or \
+            run `meridian recover --lost {lost}`; then run `meridian region readmit`"
+        )),
+        IdentityOutlook::Unknown => Err(
+            "could not check whether a surviving Region can become the identity home. Repeat the \
+            command with --to for each surviving Region"
+                .into(),
+        ),
     }
-    Ok(reply)
 }
 
 fn default_candidate(access: &Access, lost: Option<&Region>) -> Option<Region> {

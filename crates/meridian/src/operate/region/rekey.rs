@@ -14,6 +14,7 @@ use kms_admin::{
     confirm::ConfirmArgs,
 };
 use kms_os::say;
+use kms_risk::secrets::SecretKind;
 use kms_rootkey::FileProvider;
 use kms_types::Region;
 use meridian_local::layout::DataDir;
@@ -122,11 +123,17 @@ async fn replace_keys(
     let files = find_files(args, access, &status)?;
     let next = files.add_new_keys(&status)?;
     let theft = Theft::of_node(&args.region, &status);
-    // A run that continues after the signing key has changed would report the new keys.
-    if args.stolen && status.known_signing_key != next.signing_key {
-        theft.report(access).await;
+    if args.stolen {
+        // The notices of both kinds name the signing key in use, which may be the new one already.
+        let replaced: &[_] = match status.known_signing_key == next.signing_key {
+            true => &[SecretKind::SigningKey, SecretKind::RootKey],
+            false => &[],
+        };
+        theft.report_except(access, replaced).await;
     }
     until_taken_up(access, &status, &next, args.files.as_deref()).await?;
+    request.stolen_credentials_replaced =
+        Exposures::recorded(access).await.are_credentials_replaced();
     // The signing key goes first: the node checks what was confirmed before anything is lost.
     request.verifying_key = next.signing_key.clone();
     let rekey = async |leader: &mut AdminClient| Ok(leader.region_rekey(request.clone()).await?);
