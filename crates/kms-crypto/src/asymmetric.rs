@@ -125,6 +125,16 @@ pub(crate) fn from_pkcs8(
     }
 }
 
+/// Converts PKCS#1 or SEC1 to PKCS#8; `None` for any other format.
+pub(crate) fn traditional_to_pkcs8(spec: KeySpec, der: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+    match Family::of(spec)? {
+        _ if pkcs8::PrivateKeyInfoRef::try_from(der).is_ok() => None,
+        Family::Rsa => rsa::pkcs1_to_pkcs8(der),
+        Family::Ec(curve) => ec::sec1_to_pkcs8(curve, der),
+        Family::Ed25519 | Family::MlDsa | Family::MlKem => None,
+    }
+}
+
 /// A failure of a primitive on material that was valid when it was made: no input of a caller leads
 /// here.
 pub(crate) fn broken(primitive: &'static str) -> CryptoError {

@@ -2,6 +2,7 @@
 //! serializes the bytes.
 
 use kms_types::{Entropy, KeyId, KeySpec, MaterialId};
+use rustls_pki_types::{PrivateKeyDer, pem::PemObject};
 use std::{fmt, sync::OnceLock};
 use zeroize::Zeroizing;
 
@@ -98,6 +99,27 @@ impl KeyMaterial {
         canonical
             .map(|bytes| Self::new(spec, bytes))
             .ok_or(CryptoError::InvalidKeyMaterial { spec })
+    }
+
+    /// Like [`Self::import`], but a private key may also be PKCS#1 or SEC1, and in PEM. AWS accepts
+    /// none of these, so this is only for the keys of tests.
+    pub fn import_any_format(spec: KeySpec, bytes: &[u8]) -> Result<Self, CryptoError> {
+        let pem = Family::of(spec).and_then(|_| PrivateKeyDer::from_pem_slice(bytes).ok());
+        let pem = pem.map(Zeroizing::new);
+        let der = pem.as_ref().map_or(bytes, |it| it.secret_der());
+        let converted = asymmetric::traditional_to_pkcs8(spec, der);
+        Self::import(spec, converted.as_ref().map_or(der, |it| it))
+    }
+
+    /// Describes what [`Self::import_any_format`] accepts, for error messages.
+    pub fn accepted_formats(spec: KeySpec) -> String {
+        let formats = match (shared_secret_bytes(spec), Family::of(spec)) {
+            (Some(length), _) => return format!("exactly {length} bytes"),
+            (_, Some(Family::Rsa)) => "PKCS#8 or PKCS#1, with the exponent 65537",
+            (_, Some(Family::Ec(_))) => "PKCS#8 or SEC1",
+            _ => "PKCS#8",
+        };
+        format!("an unencrypted private key of that spec in {formats}")
     }
 
     /// Takes over bytes in canonical form, as [`Self::expose`] gave them; `None` when their length

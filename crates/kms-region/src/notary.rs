@@ -147,7 +147,7 @@ pub struct Admitted {
 pub enum KeyIds {
     /// Each names the Region that made it, and no other is believed to have (K1).
     Drawn,
-    /// From an account at AWS, and so they name no Region: only in its twin (docs/adr/0053).
+    /// From a test or an account at AWS, and so they need name no Region: only in a local cluster.
     Given,
 }
 

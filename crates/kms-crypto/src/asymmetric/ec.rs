@@ -133,6 +133,13 @@ fn canonical(curve: Curve, pair: &EcdsaKeyPair) -> Option<Zeroizing<Vec<u8>>> {
     Some(Zeroizing::new(rebuilt.to_pkcs8v1().ok()?.as_ref().to_vec()))
 }
 
+pub(super) fn sec1_to_pkcs8(curve: Curve, der: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+    canonical(
+        curve,
+        &EcdsaKeyPair::from_private_key_der(curve.signing(), der).ok()?,
+    )
+}
+
 pub(super) fn from_pkcs8(curve: Curve, pkcs8: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     let info = PrivateKeyInfoRef::try_from(pkcs8).ok()?;
     if !curve.names(&info.algorithm) {

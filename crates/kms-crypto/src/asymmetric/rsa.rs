@@ -81,6 +81,10 @@ pub(crate) fn from_pkcs8(spec: KeySpec, pkcs8: &[u8]) -> Option<Zeroizing<Vec<u8
     canonical(&pair)
 }
 
+pub(super) fn pkcs1_to_pkcs8(der: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+    canonical(&KeyPair::from_der(der).ok()?)
+}
+
 /// The content of an RSAPublicKey [RFC8017 §A.1.1].
 fn modulus_and_exponent<'a>(
     reader: &mut SliceReader<'a>,

@@ -245,7 +245,7 @@ async fn admit(
     // From here on the API is the one that the signature covers, not the one that was claimed.
     match caller.api() {
         Api::Kms => {
-            let call = parse_operation(context, origin, head, body, caller)?;
+            let call = parse_operation(context, origin, head, body, caller, auth.is_local())?;
             Ok(Admitted::Kms(admission, Box::new(call)))
         }
         Api::Iam | Api::Sts => {

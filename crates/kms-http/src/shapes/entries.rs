@@ -88,7 +88,7 @@ pub(super) fn tags(members: &mut Members<'_>) -> Read<Vec<Tag>> {
         let tag_key = tag.required_text("TagKey", &Text::TAG_KEY)?;
         // Material that a test fixes, see `kms-ops/src/keys/fixed.rs`.
         let value = match tag_key.as_str() {
-            "_custom_key_material_" => &Text::SECRET_TAG_VALUE,
+            kms_ops::create_key::MATERIAL_TAG => &Text::SECRET_TAG_VALUE,
             _ => &Text::TAG_VALUE,
         };
         Ok(Tag {

@@ -120,6 +120,30 @@ pub(crate) fn parse(
     })
 }
 
+/// In a local cluster, fixed material is exempt from the constraints of tags. `kms-ops` limits it.
+pub(crate) fn parse_local_create_key(
+    mut object: Map<String, Value>,
+) -> Result<Parsed, TargetError> {
+    let mut materials = Vec::new();
+    let tags = object.get_mut("Tags").and_then(Value::as_array_mut);
+    for tag in tags.into_iter().flatten() {
+        let is_material = tag
+            .get("TagKey")
+            .is_some_and(|it| it == kms_ops::create_key::MATERIAL_TAG);
+        materials.push(match tag.get_mut("TagValue") {
+            Some(Value::String(text)) if is_material => Some(std::mem::take(text)),
+            _ => None,
+        });
+    }
+    let mut parsed = parse(Operation::CreateKey, &object)?;
+    if let Ok(Request::CreateKey(request)) = &mut parsed.request {
+        for (tag, material) in request.tags.iter_mut().zip(materials) {
+            tag.tag_value.extend(material);
+        }
+    }
+    Ok(parsed)
+}
+
 fn read<R: Into<Request>>(
     object: &Map<String, Value>,
     parse: fn(&mut Members<'_>) -> Input<R>,

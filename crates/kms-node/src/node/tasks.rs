@@ -117,7 +117,7 @@ impl Node {
             signing: self.signing.clone(),
             link: self.link.clone(),
             operators: self.operators.clone(),
-            key_ids: match self.config.twin() {
+            key_ids: match self.config.local {
                 Some(_) => kms_region::KeyIds::Given,
                 None => kms_region::KeyIds::Drawn,
             },

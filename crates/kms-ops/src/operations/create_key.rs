@@ -22,6 +22,8 @@ use crate::{
     keys::{fixed, metadata, tags},
 };
 
+pub use crate::keys::fixed::MATERIAL_TAG;
+
 /// The request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Request {

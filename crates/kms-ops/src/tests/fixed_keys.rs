@@ -63,9 +63,28 @@ fn what_cannot_be_fixed_is_refused() {
     assert!(refused(&[("_custom_id_", ID)], false).contains("exists"));
     assert!(refused(&[("_custom_id_", "x")], false).contains("not a valid key id"));
     assert!(refused(&[("_custom_id_", ID)], true).contains("mrk-"));
-    let foreign = format!("mrk-{}", "a".repeat(32));
+    let foreign =
+        kms_state::multi_region_key_id(&"eu-west-1".parse().unwrap(), [7; 16]).to_string();
     assert!(refused(&[("_custom_id_", &foreign)], true).contains("Region that created"));
     assert!(refused(&[("_custom_key_material_", "c2VjcmV0")], false).contains("base64"));
+    for (bytes, reason) in [(16, "exactly 32 bytes"), (13_000, "exceeds 16384 bytes")] {
+        let material = STANDARD.encode(vec![7; bytes]);
+        let text = refused(&[("_custom_key_material_", &material)], false);
+        assert!(
+            text.contains(reason) && !text.contains(&material[..8]),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn an_id_may_be_in_capitals_and_the_identity_home_takes_any_multi_region_id() {
+    let mut f = Fixture::new();
+    f.settings.is_local = true;
+    for (id, multi_region) in [(ID, false), ("mrk-1234abcd12ab34cd56ef1234567890ab", true)] {
+        let made = create(&mut f, &[("_custom_id_", &id.to_uppercase())], multi_region);
+        assert_eq!(made.unwrap().key_id.to_string(), id);
+    }
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use http::request::Parts;
 use kms_ops::iam::{Action, IamError};
+use kms_types::Operation;
 
 use super::{Context, Refusal};
 use crate::{
@@ -16,6 +17,7 @@ pub(super) fn parse_operation(
     head: &Parts,
     body: &[u8],
     caller: Authenticated<()>,
+    is_local: bool,
 ) -> Result<Authenticated<ApiCall>, Box<Refusal>> {
     let operation = target::operation(&head.headers)
         .map_err(|error| Refusal::of(&caller, RefusedCall::Unknown, &error))?;
@@ -28,8 +30,11 @@ pub(super) fn parse_operation(
         .service
         .throttle(caller.principal(), operation, &object)
         .map_err(|Throttled| refused(ApiError::from(&TransportError::Throttled)))?;
-    let parsed =
-        shapes::parse(operation, &object).map_err(|error| refused(ApiError::from(&error)))?;
+    let parsed = match operation {
+        Operation::CreateKey if is_local => shapes::parse_local_create_key(object),
+        _ => shapes::parse(operation, &object),
+    };
+    let parsed = parsed.map_err(|error| refused(ApiError::from(&error)))?;
     match parsed.request {
         Ok(request) => {
             let origin = origin.clone();
