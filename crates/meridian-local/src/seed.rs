@@ -1,12 +1,16 @@
 //! Keys that a cluster is to begin with, from a file: with the ids, aliases and materials that
 //! recorded fixtures name.
 
+mod local_kms;
+mod yaml;
+
+use base64::{Engine, engine::general_purpose::STANDARD};
 use kms_client::KmsClient;
 use kms_os::{
     error::damaged,
     file::{private_dir, read_text_file, replace_private},
 };
-use kms_types::Region;
+use kms_types::{EncryptionAlgorithm, KeySpec, Region};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, io, path::Path, time::Duration};
@@ -34,7 +38,7 @@ pub struct Seed {
 }
 
 /// One key.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SeedKey {
     /// Its id, a UUID; drawn without it.
@@ -60,15 +64,27 @@ pub struct SeedKey {
     /// Other Regions that get a replica; makes it a multi-Region key.
     #[serde(default)]
     pub replicas: Vec<Region>,
+    /// Whether its origin is EXTERNAL.
+    #[serde(skip)]
+    is_external: bool,
+    /// Whether automatic rotation is enabled.
+    #[serde(skip)]
+    rotates: bool,
 }
 
 impl Seed {
-    /// Reads the file.
+    /// Reads a file in TOML, or in the YAML of local-kms.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let text = read_text_file(path).map_err(io_error("read", path))?;
-        kms_config::parse_toml(&text).map_err(|error| {
+        // TOML comes first, because such a file may have any name.
+        let seed = match kms_config::parse_toml(&text) {
+            Err(_) if local_kms::is_yaml(path, &text) => {
+                local_kms::parse(&text).map_err(|it| it.to_string())
+            }
+            toml => toml.map_err(|it| it.to_string()),
+        };
+        seed.map_err(|text| {
             let path = path.to_owned();
-            let text = error.to_string();
             SeedError::File { path, text }.into()
         })
     }
@@ -104,7 +120,8 @@ impl SeedKey {
         let Some(region) = self.region.clone().or_else(first) else {
             return Ok(());
         };
-        let name = self.id.as_ref().or_else(|| self.aliases.first());
+        let name = self.id.as_deref().map(str::to_lowercase);
+        let name = name.or_else(|| self.aliases.first().cloned());
         let name = name.ok_or(SeedError::Nameless)?;
         let failed = |error| SeedError::Call {
             name: name.clone(),
@@ -123,6 +140,9 @@ impl SeedKey {
         };
         let id = metadata.pointer("/KeyMetadata/KeyId");
         let id = id.and_then(Value::as_str).unwrap_or_default();
+        if is_new {
+            self.complete(&kms, id).await.map_err(failed)?;
+        }
         self.compare_with_record(dir, &region, id, is_new)?;
         for replica in &self.replicas {
             let request = self.replica_request(id, replica);
@@ -145,6 +165,38 @@ impl SeedKey {
             }
         }
         Ok(())
+    }
+
+    /// Sets what CreateKey cannot.
+    async fn complete(&self, kms: &KmsClient, id: &str) -> Result<(), kms_client::CallFailure> {
+        if self.rotates {
+            kms.call("EnableKeyRotation", json!({ "KeyId": id }))
+                .await?;
+        }
+        let Some(material) = self.material.as_ref().filter(|_| self.is_external) else {
+            return Ok(());
+        };
+        let spec = KeySpec::Rsa2048;
+        let algorithm = EncryptionAlgorithm::RsaesOaepSha256;
+        let request = json!({
+            "KeyId": id,
+            "WrappingAlgorithm": algorithm.as_str(),
+            "WrappingKeySpec": spec.as_str(),
+        });
+        let parameters = kms.call("GetParametersForImport", request).await?;
+        let wrapped = parameters.get("PublicKey").and_then(|key| {
+            let key = STANDARD.decode(key.as_str()?).ok()?;
+            let material = STANDARD.decode(material).ok()?;
+            kms_crypto::rsa_oaep::encrypt(spec, &key, algorithm, &material).ok()
+        });
+        // KMS refuses the request if the material could not be wrapped.
+        let request = json!({
+            "KeyId": id,
+            "ImportToken": parameters.get("ImportToken"),
+            "EncryptedKeyMaterial": wrapped.map(|it| STANDARD.encode(it)),
+            "ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE",
+        });
+        kms.call("ImportKeyMaterial", request).await.map(drop)
     }
 
     /// Compares with the entry that created the key, and not with the key: its material cannot be
@@ -197,7 +249,20 @@ impl SeedKey {
         ];
         let digest =
             |value: Value| hex::encode(kms_crypto::sha256(&[value.to_string().as_bytes()]));
-        fields.map(|(field, value)| (field, digest(value))).into()
+        // Only if set, because the records of earlier releases lack them.
+        let flags = [
+            ("Origin", self.is_external),
+            ("NextKeyRotation", self.rotates),
+        ];
+        let flags = flags
+            .into_iter()
+            .filter(|it| it.1)
+            .map(|it| (it.0, json!(true)));
+        fields
+            .into_iter()
+            .chain(flags)
+            .map(|(field, value)| (field, digest(value)))
+            .collect()
     }
 
     /// A replica inherits none of these from its primary.
@@ -223,15 +288,20 @@ impl SeedKey {
         let own = self.tags.iter().map(|(name, value)| (name.as_str(), value));
         let tags = fixed.chain(own);
         let tags = tags.map(|(name, value)| json!({ "TagKey": name, "TagValue": value }));
+        let has_mrk_id = self
+            .id
+            .iter()
+            .any(|it| it.to_lowercase().starts_with("mrk-"));
         let mut request = json!({
             "Tags": tags.collect::<Vec<_>>(),
-            "MultiRegion": !self.replicas.is_empty(),
+            "MultiRegion": has_mrk_id || !self.replicas.is_empty(),
         });
         let optional = [
             ("KeySpec", &self.spec),
             ("KeyUsage", &self.usage),
             ("Description", &self.description),
             ("Policy", &self.policy),
+            ("Origin", &self.is_external.then(|| "EXTERNAL".to_owned())),
         ];
         for (name, value) in optional {
             if let (Some(value), Some(members)) = (value, request.as_object_mut()) {

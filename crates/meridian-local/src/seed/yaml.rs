@@ -1,0 +1,133 @@
+//! Reads YAML within limits. Scalars stay text, because hex digits can look like a number, and
+//! field names become lower case.
+
+use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, StrInput};
+use serde_json::{Map, Value};
+use std::collections::BTreeMap;
+
+const MAX_FILE_BYTES: usize = 1 << 20;
+const MAX_DEPTH: usize = 32;
+/// The limit for the values in memory, including the copies for anchors and aliases.
+const MAX_EXPANDED_BYTES: usize = 8 << 20;
+const BYTES_PER_VALUE: usize = 64;
+
+/// No variant quotes the file, which has key material.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(super) enum YamlError {
+    #[error("a YAML seed may have at most 1 MiB; split it, and pass each part to --seed in turn")]
+    TooLarge,
+    #[error("line {0}: the nesting exceeds {MAX_DEPTH} levels; remove what is no key or alias")]
+    TooDeep(usize),
+    #[error("line {0}: the values and YAML aliases expand to over 8 MiB; use fewer")]
+    TooManyValues(usize),
+    #[error("line {0}: a field's name is repeated or is no text; check the indentation")]
+    FieldName(usize),
+    #[error("line {0}: a YAML alias or merge needs a complete value; write the fields out")]
+    Alias(usize),
+    #[error("line {0}: the file has a second YAML document; merge them")]
+    SecondDocument(usize),
+    #[error("line {}: invalid YAML: {}", .0.marker().line(), .0.info().escape_debug())]
+    Syntax(#[from] ScanError),
+}
+
+pub(super) fn parse(text: &str) -> Result<Value, YamlError> {
+    if text.len() > MAX_FILE_BYTES {
+        return Err(YamlError::TooLarge);
+    }
+    let mut reader = YamlReader {
+        parser: Parser::new_from_str(text),
+        anchors: BTreeMap::new(),
+        bytes: 0,
+        line: 1,
+    };
+    let document = reader.next_value(0)?;
+    while let Some(further) = reader.next_value(0)? {
+        if !further.is_null() {
+            return Err(YamlError::SecondDocument(reader.line));
+        }
+    }
+    Ok(document.unwrap_or_default())
+}
+
+struct YamlReader<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    anchors: BTreeMap<usize, Value>,
+    bytes: usize,
+    line: usize,
+}
+
+impl YamlReader<'_> {
+    /// Returns `None` at the end of a list, a mapping or the file.
+    fn next_value(&mut self, depth: usize) -> Result<Option<Value>, YamlError> {
+        let Some((event, span)) = self.parser.next_event().transpose()? else {
+            return Ok(None);
+        };
+        self.line = span.start.line();
+        self.count(&Value::Null, depth)?;
+        let (value, anchor) = match event {
+            Event::Nothing | Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => {
+                return self.next_value(depth);
+            }
+            Event::StreamEnd | Event::SequenceEnd | Event::MappingEnd => return Ok(None),
+            Event::Scalar(text, style, anchor, _) => match (style, &*text) {
+                (ScalarStyle::Plain, "" | "~" | "null" | "Null" | "NULL") => (Value::Null, anchor),
+                _ => (text.into(), anchor),
+            },
+            Event::SequenceStart(anchor, _) => {
+                let items = std::iter::from_fn(|| self.next_value(depth + 1).transpose());
+                (items.collect::<Result<_, _>>()?, anchor)
+            }
+            Event::MappingStart(anchor, _) => (self.mapping(depth + 1)?, anchor),
+            Event::Alias(anchor) => {
+                let value = self.anchors.get(&anchor).cloned();
+                let value = value.ok_or(YamlError::Alias(self.line))?;
+                self.count(&value, depth)?;
+                return Ok(Some(value));
+            }
+        };
+        if anchor != 0 {
+            self.count(&value, depth)?;
+            self.anchors.insert(anchor, value.clone());
+        }
+        Ok(Some(value))
+    }
+
+    fn mapping(&mut self, depth: usize) -> Result<Value, YamlError> {
+        let mut fields = Map::new();
+        while let Some(name) = self.next_value(depth)? {
+            let name = name.as_str().map(str::to_lowercase);
+            let name = name.filter(|it| !fields.contains_key(it));
+            let name = name.ok_or(YamlError::FieldName(self.line))?;
+            fields.insert(name, self.next_value(depth)?.unwrap_or_default());
+        }
+        for merged in items(&fields.remove("<<").unwrap_or_default()) {
+            for (name, value) in merged.as_object().ok_or(YamlError::Alias(self.line))? {
+                fields.entry(name).or_insert_with(|| value.clone());
+            }
+        }
+        Ok(fields.into())
+    }
+
+    fn count(&mut self, value: &Value, depth: usize) -> Result<(), YamlError> {
+        self.bytes += BYTES_PER_VALUE + value.as_str().map_or(0, str::len);
+        match value {
+            _ if depth > MAX_DEPTH => Err(YamlError::TooDeep(self.line)),
+            _ if self.bytes > MAX_EXPANDED_BYTES => Err(YamlError::TooManyValues(self.line)),
+            Value::Array(items) => items.iter().try_for_each(|it| self.count(it, depth + 1)),
+            Value::Object(fields) => fields.iter().try_for_each(|(name, value)| {
+                self.bytes += name.len();
+                self.count(value, depth + 1)
+            }),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the items of a list. A single value counts as a list of one.
+pub(super) fn items(value: &Value) -> &[Value] {
+    match value {
+        Value::Null => &[],
+        Value::Array(items) => items,
+        single => std::slice::from_ref(single),
+    }
+}
