@@ -53,7 +53,8 @@ impl Progress<'_> {
     }
 
     fn waiting(&self, baseline: &[Call], limit: Duration) -> Option<usize> {
-        let mut waited: BTreeMap<u64, Duration> = BTreeMap::new();
+        // The time that each request has waited, and the moment up to which that is counted.
+        let mut waited: BTreeMap<u64, (Duration, Duration)> = BTreeMap::new();
         let mut unanswered = self
             .calls
             .iter()
@@ -61,16 +62,20 @@ impl Progress<'_> {
             .filter(|(_, call)| call.outcome == Outcome::NoResponse);
         unanswered.find_map(|(index, call)| {
             let mut later = self.calls.iter().skip(index + 1).filter(|it| it.operation == call.operation);
-            let total = waited.entry(call.request_id()).or_default();
+            let (total, counted_until) = waited.entry(call.request_id()).or_default();
             let is_stuck = match call.ended {
                 Some(ended) => {
                     let replaced = later.find(|it| it.has_succeeded()).map_or(ended, |it| it.at);
                     let requests = if call.invocation.is_some() { 1 } else { equal_requests(call, baseline) };
-                    *total += ended.min(replaced).saturating_sub(call.at).div_f64(requests as f64);
+                    *total += ended.min(replaced).saturating_sub(call.at.max(*counted_until)).div_f64(requests as f64);
+                    // The attempts of one request may overlap, and the program waits only once.
+                    if requests == 1 {
+                        *counted_until = ended.min(replaced).max(*counted_until);
+                    }
                     *total > limit
                 }
                 None => {
-                    *total + self.now.saturating_sub(self.last_activity) > limit
+                    *total + self.now.saturating_sub(self.last_activity.max(*counted_until)) > limit
                         // Another thread may keep the program busy.
                         || self.now.saturating_sub(call.at) > limit * ENDLESS_FACTOR && later.next().is_none()
                 }
