@@ -35,8 +35,17 @@ pub(crate) struct RegionDependentStatements(BTreeMap<String, Vec<Value>>);
 #[serde(tag = "verdict", rename_all = "snake_case")]
 pub(crate) enum RegionVerdict {
     Same,
-    Different { differences: Vec<Difference> },
-    Unknown { reason: String },
+    Different {
+        differences: Vec<Difference>,
+    },
+    Unknown {
+        reason: String,
+    },
+    /// The Region was read and has the same settings, but they may decide differently there.
+    #[serde(rename = "unknown")]
+    Undecidable {
+        reason: String,
+    },
 }
 
 impl KeyComparison {
@@ -60,7 +69,7 @@ impl KeyComparison {
                         differences if !differences.is_empty() => {
                             RegionVerdict::Different { differences }
                         }
-                        _ if is_undecidable(source, target) => RegionVerdict::Unknown {
+                        _ if is_undecidable(source, target) => RegionVerdict::Undecidable {
                             reason: UNDECIDABLE.to_owned(),
                         },
                         _ => RegionVerdict::Same,

@@ -70,7 +70,12 @@ pub async fn diff(args: &DiffArgs, environment: AwsEnvironment) -> Result<(), Er
     let verdicts = || report.keys.iter().flat_map(|key| key.regions.values());
     let differs = verdicts().any(|verdict| matches!(verdict, RegionVerdict::Different { .. }));
     let is_complete = report.unchecked.is_empty()
-        && !verdicts().any(|verdict| matches!(verdict, RegionVerdict::Unknown { .. }));
+        && !verdicts().any(|verdict| {
+            matches!(
+                verdict,
+                RegionVerdict::Unknown { .. } | RegionVerdict::Undecidable { .. }
+            )
+        });
     let (verdict, result) = match (differs, is_complete) {
         (true, _) => ("different", Err(Error::Different)),
         (false, false) => ("unknown", Err(Error::Unchecked)),
@@ -144,7 +149,7 @@ impl DiffReport {
             for (region, verdict) in regions {
                 match verdict {
                     RegionVerdict::Same => say!("  {region}: same"),
-                    RegionVerdict::Unknown { reason } => {
+                    RegionVerdict::Unknown { reason } | RegionVerdict::Undecidable { reason } => {
                         say!("  {region}: could not check: {}", escape_text(reason));
                     }
                     RegionVerdict::Different { differences } => {

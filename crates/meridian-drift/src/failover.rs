@@ -76,7 +76,9 @@ impl ReplicaComparer {
         for (region, verdict) in comparison.regions {
             match verdict {
                 RegionVerdict::Same => {}
-                RegionVerdict::Unknown { reason } => gaps.push(Err(format!("{region}: {reason}"))),
+                RegionVerdict::Unknown { reason } | RegionVerdict::Undecidable { reason } => {
+                    gaps.push(Err(format!("{region}: {reason}")))
+                }
                 RegionVerdict::Different { differences } => gaps.extend(
                     differences
                         .into_iter()
@@ -90,7 +92,7 @@ impl ReplicaComparer {
 }
 
 fn is_denial(error: &CallError) -> bool {
-    matches!(error, CallError::Refused { .. }) && !error.is_retryable()
+    matches!(error, CallError::Refused { code, .. } if code == "AccessDeniedException")
 }
 
 fn gap(difference: Difference) -> Option<AccessGap> {

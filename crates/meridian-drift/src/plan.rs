@@ -29,8 +29,10 @@ pub struct SyncPlan {
     from: String,
     pub(crate) changes: Vec<PlannedChange>,
     pub(crate) skipped: Vec<SkippedDifference>,
-    /// The reason for each Region that could not be read or compared.
+    /// The reason for each Region that could not be read.
     pub(crate) unchecked: BTreeMap<String, String>,
+    /// The reason for each Region that has nothing to sync, and yet may decide differently.
+    undecided: BTreeMap<String, String>,
     region_dependent: RegionDependentStatements,
 }
 
@@ -110,6 +112,7 @@ impl SyncPlan {
         for (region, verdict) in regions {
             match verdict {
                 RegionVerdict::Same => {}
+                RegionVerdict::Undecidable { reason } => _ = plan.undecided.insert(region, reason),
                 RegionVerdict::Unknown { reason } => _ = plan.unchecked.insert(region, reason),
                 RegionVerdict::Different { differences } => {
                     let effects: Vec<_> = differences
@@ -149,7 +152,7 @@ impl SyncPlan {
                     .unwrap_or_default()
             );
         }
-        for (region, reason) in &self.unchecked {
+        for (region, reason) in self.unchecked.iter().chain(&self.undecided) {
             say!("  {region}: could not check: {}", escape_text(reason));
         }
         self.region_dependent.print();

@@ -232,9 +232,10 @@ fn a_pattern_is_unknown_only_if_it_may_tell_the_regions_apart() {
         );
         let plan = sync(&mut replicas, 0, DEFAULT);
         assert_eq!(
-            [1, 2].map(|to| plan["unchecked"].get(REGIONS[to]).is_some()),
+            [1, 2].map(|to| plan["undecided"].get(REGIONS[to]).is_some()),
             verdicts.map(|it| it == "unknown")
         );
+        assert_eq!(plan["unchecked"], json!({}));
     }
 }
 
