@@ -18,13 +18,13 @@ pub enum IdentityOutlook {
 }
 
 impl IdentityOutlook {
-    /// `home` is the one that the promoted Region names. It counts if there are no `facts`.
+    /// `home` is the one that the promoted Region names. It counts if the `facts` name none.
     pub fn after_loss(
         lost: &Region,
         home: Option<&Region>,
         facts: Option<&DeploymentFacts>,
     ) -> Self {
-        let Some(facts) = facts.filter(|it| !it.regions.is_empty()) else {
+        let Some(facts) = facts.filter(|it| it.identity_home().is_some()) else {
             return match home {
                 Some(home) if home != lost => Self::Unaffected,
                 _ => Self::Unknown,
@@ -71,6 +71,7 @@ mod tests {
         });
         let mut facts = DeploymentFacts::new([].into());
         let outlook = |lost, facts: &_| IdentityOutlook::after_loss(lost, None, Some(facts));
+        facts.regions.entry(own.clone()).or_default();
         assert_eq!(outlook(&lost, &facts), Unknown);
         facts.regions.entry(own).or_default().identity = identity;
         assert_eq!(outlook(&lost, &facts), Stranded);
