@@ -190,9 +190,9 @@ async fn test_in<'a>(
         }
         Isolation::InPlace => "Running in place. Only --state is put back.".into(),
     });
-    if let Some((path, why)) = &test.coverage.uncovered {
+    for (path, why) in &test.coverage.uncovered {
         report.warn(format!(
-            "the rest of the repository `{}` is not protected, because {why}; name the \
+            "the rest of `{}` is not protected, because {why}; name the \
              directories that the program changes with --state",
             path.display()
         ));

@@ -59,8 +59,8 @@ pub(crate) struct Coverage {
     pub(super) direct: Vec<PathBuf>,
     /// The repository around the working directory, if it is covered.
     pub(crate) repository: Option<PathBuf>,
-    /// One that cannot be covered, with the reason.
-    pub(crate) uncovered: Option<(PathBuf, String)>,
+    /// The repositories and targets of their links that cannot be covered, with the reasons.
+    pub(crate) uncovered: Vec<(PathBuf, String)>,
     /// The part of the roots that belongs to `--state`.
     pub(crate) state: Vec<PathBuf>,
     /// The paths in the commands.
@@ -82,7 +82,7 @@ impl Coverage {
             roots: Vec::new(),
             direct: Vec::new(),
             repository: None,
-            uncovered: None,
+            uncovered: Vec::new(),
             state: Vec::new(),
             named: Vec::new(),
             store: store.to_owned(),
@@ -121,10 +121,28 @@ impl Coverage {
         coverage
     }
 
-    pub(super) fn with_repository(&self, repository: &Path) -> Self {
+    /// Leaves out only those targets of the repository's links that have an `obstacle`.
+    pub(super) fn with_repository(
+        &self,
+        repository: &Path,
+        obstacle: impl Fn(&Path) -> Option<String>,
+    ) -> Self {
         let seeds = self.roots.iter().cloned().chain([repository.to_owned()]);
+        let mut uncovered = self.uncovered.clone();
+        let roots = self.with_link_targets(seeds.collect(), |target| {
+            let is_known = uncovered.iter().any(|(path, _)| path == target);
+            if is_known || is_interpreter(target) {
+                return false;
+            }
+            let Some(why) = obstacle(target) else {
+                return true;
+            };
+            uncovered.push((target.to_owned(), why));
+            false
+        });
         Self {
-            roots: self.with_link_targets(seeds.collect(), |target| !is_interpreter(target)),
+            roots,
+            uncovered,
             repository: Some(repository.to_owned()),
             ..self.clone()
         }
@@ -185,7 +203,7 @@ impl Coverage {
     fn with_link_targets(
         &self,
         seeds: Vec<PathBuf>,
-        is_wanted: impl Fn(&Path) -> bool,
+        mut is_wanted: impl FnMut(&Path) -> bool,
     ) -> Vec<PathBuf> {
         let mut pending = outermost(seeds);
         let mut roots = pending.clone();

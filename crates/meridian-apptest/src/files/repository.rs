@@ -15,13 +15,15 @@ pub(crate) fn cover(mut coverage: Coverage, isolation: Isolation) -> Coverage {
             coverage.repository = Some(repository.to_owned());
             break;
         }
-        let wider = coverage.with_repository(repository);
-        match obstacle(&wider, isolation) {
-            None => return wider,
-            Some(why) => coverage
-                .uncovered
-                .get_or_insert((repository.to_owned(), why)),
-        };
+        let obstacle = |path: &Path| obstacle(&coverage, path, isolation);
+        match obstacle(repository) {
+            None => return coverage.with_repository(repository, obstacle),
+            Some(why) if coverage.uncovered.is_empty() => {
+                coverage.uncovered.push((repository.to_owned(), why))
+            }
+            // The warning about the outer repository includes this one.
+            Some(_) => {}
+        }
     }
     coverage
 }
@@ -45,22 +47,42 @@ fn enclosing<'a>(here: &'a Path, home: Option<&Path>) -> Vec<&'a Path> {
     found
 }
 
-fn obstacle(coverage: &Coverage, isolation: Isolation) -> Option<String> {
+fn obstacle(coverage: &Coverage, path: &Path, isolation: Isolation) -> Option<String> {
     if isolation == Isolation::Overlay {
-        return overlay::mount_points(coverage, false).err();
+        let mut alone = coverage.clone();
+        alone.roots = vec![path.to_owned()];
+        return overlay::mount_points(&alone, false).err();
     }
-    let mut added = coverage
-        .roots
-        .iter()
-        .filter(|root| !coverage.direct.contains(root));
-    let large = added.find(|root| Listing::of(root, coverage).is_err())?;
-    Some(format!("`{}` is too large to copy", large.display()))
+    Listing::of(path, coverage)
+        .err()
+        .map(|_| "it is too large to copy".to_owned())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::fs::{self, File};
+
+    #[test]
+    fn a_link_to_a_large_directory_does_not_expose_the_repository() {
+        let directory = tempfile::tempdir().unwrap();
+        let base = directory.path().canonicalize().unwrap();
+        let [data, repository, here] = ["data", "repo", "repo/api"].map(|it| base.join(it));
+        for path in [&data, &here, &repository.join(".git")] {
+            fs::create_dir_all(path).unwrap();
+        }
+        File::create(data.join("large"))
+            .unwrap()
+            .set_len(2 << 30)
+            .unwrap();
+        std::os::unix::fs::symlink(&data, repository.join("data")).unwrap();
+        let coverage = cover(
+            Coverage::find(&here, &[], [].iter(), &base.join("store")),
+            Isolation::Copy,
+        );
+        assert_eq!(coverage.roots, [repository]);
+        assert_eq!(coverage.uncovered[0].0, data);
+    }
 
     #[test]
     fn the_largest_repository_that_fits_is_covered() {
@@ -79,7 +101,7 @@ mod tests {
             let direct = Coverage::find(&here, &[], [].iter(), &outer.join("store"));
             let coverage = cover(direct, Isolation::Copy);
             assert_eq!(coverage.roots, [root.as_path()]);
-            assert_eq!(coverage.uncovered.as_ref().map(|it| &it.0), uncovered);
+            assert_eq!(coverage.uncovered.first().map(|it| &it.0), uncovered);
             File::create(root.join("large"))
                 .unwrap()
                 .set_len(2 << 30)

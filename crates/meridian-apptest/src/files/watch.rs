@@ -14,7 +14,6 @@ use std::{
 use super::{
     Isolation,
     backup::{CHANGED, KeptFile},
-    copy::Listing,
     coverage::Coverage,
     is_within, outermost,
     repository::is_metadata,
@@ -47,11 +46,10 @@ impl<'a> FileWatch<'a> {
         isolation: Isolation,
         record: &'a Path,
     ) -> Result<Self, FileError> {
-        let exposed = coverage.roots.iter().filter(|root| match isolation {
-            Isolation::Overlay => false,
-            Isolation::Copy => true,
-            Isolation::InPlace => Listing::of(root, coverage).is_err(),
-        });
+        let exposed = coverage
+            .roots
+            .iter()
+            .filter(|_| isolation != Isolation::Overlay);
         let uncovered = coverage.uncovered.iter().map(|(path, _)| path);
         let roots = outermost(exposed.chain(uncovered).cloned().collect());
         let watch = Self {

@@ -46,7 +46,9 @@ impl FaultDelivery {
         };
         if served.filter(|it| it.is_faulted).any(was_read) {
             Self::Delivered
-        } else if usual > 0 && candidates.next().is_some() {
+        } else if usual > 0
+            && (candidates.next().is_some() || unanswered(calls) > unanswered(baseline))
+        {
             Self::Missed
         } else {
             Self::NoSuitableRequest

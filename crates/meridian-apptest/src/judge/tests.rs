@@ -643,6 +643,7 @@ fn a_fault_counts_only_if_the_program_has_read_it() {
         (vec![rare(slow()), next(2)], Missed),
         // The search has reached its limit.
         (vec![slow()], Missed),
+        (vec![timed_out(served("GetPublicKey", HOME))], Missed),
         (vec![served("Encrypt", HOME)], NoSuitableRequest),
     ]
     .into_iter()
@@ -686,4 +687,31 @@ fn the_search_for_a_rare_response_continues_until_one_is_served() {
             ..timed_out(call(1))
         }]
     ));
+}
+
+#[test]
+fn overlapping_attempts_wait_only_once() {
+    for (now, has_ended) in [
+        (9_100, false),
+        (9_200, true),
+        (12_000, false),
+        (12_000, true),
+    ] {
+        let resent = Call {
+            ended: has_ended.then_some(ms(now)),
+            ..signed(1, 3_200, now)
+        };
+        let calls = [signed(1, 0, 9_000), resent].map(timed_out);
+        let progress = Progress {
+            calls: &calls,
+            last_activity: ms(3_200),
+            now: ms(now),
+        };
+        assert_eq!(
+            progress
+                .stuck(&exits(0, &[signed(1, 0, 1)]), ms(10_000))
+                .is_some(),
+            now == 12_000
+        );
+    }
 }

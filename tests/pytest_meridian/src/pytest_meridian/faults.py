@@ -112,8 +112,11 @@ class FaultRunner:
             if not path.exists():
                 pytest.exit(done.stderr, pytest.ExitCode.USAGE_ERROR if done.returncode == INVALID_OPTIONS else 3)
             report = json.loads(path.read_text())
-        if report["kept_files"] and (terminal := self.config.pluginmanager.get_plugin("terminalreporter")):
-            terminal.line("\n" + done.stderr[done.stderr.find("Files changed") :])
+        if terminal := self.config.pluginmanager.get_plugin("terminalreporter"):
+            if report["kept_files"]:
+                terminal.line("\n" + done.stderr[done.stderr.find("Files changed") :])
+            for file in report.get("changed_files", []):
+                terminal.line(f"\nThe real {file['path']!r} has changed. The test's keys are in {file['keys']!r}.")
         return report, done.stdout
 
 
