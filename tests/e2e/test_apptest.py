@@ -12,7 +12,7 @@ import xml.etree.ElementTree
 
 import pytest
 
-from harness import programs, settings
+from harness import emulator_projects, programs, settings
 from harness.cluster import meridian, wait_until
 from harness.drills import Page
 from harness.services import free_port
@@ -89,8 +89,9 @@ def test_a_pass_warns_of_an_emptied_backup_and_of_an_untested_alias_move(binary,
 
 
 def test_an_alias_moves_away_from_a_key_with_a_fixed_id(binary, tmp_path):
-    (tmp_path / "seed.toml").write_text('[[key]]\nid = "1234abcd-12ab-44cd-96ef-1234567890ab"\naliases = ["alias/a"]')
-    run(tmp_path, "--seed", "seed.toml", "--only", "alias-moved", "--", "sh", "-c", ENCRYPT, expect=0)
+    (tmp_path / "seed.yaml").write_text(emulator_projects.SEED.replace("alias/orders", "alias/a"))
+    flags = ["--seed", "seed.yaml", "--only", "alias-moved"]
+    run(tmp_path, *flags, "--", "sh", "-c", ENCRYPT, expect=0, env={"AWS_REGION": "eu-west-1"})
 
 
 def test_the_report_names_its_notes_and_puts_files_before_defaults(binary, tmp_path):
@@ -357,15 +358,16 @@ def test_findings_are_ordered_by_impact_and_accepted_by_call(binary, tmp_path):
     run(tmp_path, *flags, "--", "sh", "-c", script.replace("alias/data", "alias/audit"), expect=1)
 
 
-def test_placeholder_credentials_work_on_a_fixed_port_in_the_chosen_account(binary, tmp_path):
+@pytest.mark.parametrize("drop_in", [[], ["--drop-in"]])
+def test_placeholder_credentials_work_on_a_fixed_port_in_the_chosen_account(binary, tmp_path, drop_in):
     port = free_port()
     script = f"""
 import boto3
 for key in [("testing",) * 3, ("FOOBARKEY", "FOOBARSECRET"), ("123456789012", "test", "testing")]:
-    kms = boto3.Session(*key).client("kms", endpoint_url="http://127.0.0.1:{port}")
+    kms = boto3.Session(*key).client("kms", {"'local'" if drop_in else None}, endpoint_url="http://127.0.0.1:{port}")
     assert kms.describe_key(KeyId="alias/data")["KeyMetadata"]["AWSAccountId"] == "123456789012"
 """
-    flags = ["--port", str(port), "--account", "123456789012", "--only", "baseline"]
+    flags = ["--port", str(port), "--account", "123456789012", "--only", "baseline", *drop_in]
     run(tmp_path, *SEED, *flags, "--", sys.executable, "-c", script, expect=0)
 
 

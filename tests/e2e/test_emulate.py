@@ -7,7 +7,7 @@ import socket
 import pytest
 import urllib3
 
-from harness import daemons, network, programs
+from harness import daemons, network, programs, services
 from harness.cluster import wait_until
 from harness.emulator_projects import HOOK, KEY_ID, SEED
 from harness.services import Caller, fails
@@ -51,6 +51,12 @@ class Container:
 
 
 @pytest.fixture
+def ministack(tmp_path):
+    """Comes before `container`, whose network does not reach a package index."""
+    return services.emulator_command("ministack", tmp_path)
+
+
+@pytest.fixture
 def container(binary, tmp_path):
     with network.isolated(tmp_path) as hosts:
         yield Container(binary, tmp_path, hosts.add("kms"))
@@ -75,7 +81,7 @@ def test_both_conventions_are_served_to_another_machine(container, tmp_path):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
-    variables = {"KMS_SEED_PATH": tmp_path / "seed.yaml", "MERIDIAN_CONTROL_TOKEN": TOKEN}
+    variables = {"KMS_SEED_PATH": tmp_path / "seed.yaml", "MERIDIAN_CONTROL_TOKEN": TOKEN, "SERVICES": "kms"}
     with container.run("--drop-in-remote", "--init-dir", tmp_path, **variables) as process:
         container.wait_for("Local KMS started on 0.0.0.0:8080\n")
         assert '"kms": "available"' in container.get(4566, "/_localstack/health")[1]
@@ -97,17 +103,27 @@ def test_both_conventions_are_served_to_another_machine(container, tmp_path):
             dummy("s3").list_buckets()
         assert container.get(7599, "/v1/status")[0] == 401
         assert container.get(7599, "/v1/status", Authorization=f"Bearer {TOKEN}")[0] == 200
+        fault = {"headers": {"Authorization": f"Bearer {TOKEN}"}, "json": {"fault": "kill", "target": "eu-west-2"}}
+        assert urllib3.PoolManager().request("POST", f"{container.url(7599)}/v1/faults", **fault).status == 200
+        for region in ("eu-west-2", "sa-east-1"):
+            with fails("ServiceUnavailableException", status=503):
+                dummy("kms", region).list_keys()
     assert process.returncode == 0 and "goodbye" in container.log()
     assert "warning: anybody" in container.log() and TOKEN not in container.log()
     assert not list((tmp_path / "tmp").iterdir())
 
 
-def test_no_variable_opens_it_to_other_machines(container):
-    with container.run(GATEWAY_LISTEN="0.0.0.0:4566", MERIDIAN_CONTROL_TOKEN=TOKEN):
-        container.wait_for("Ready.")
+def test_no_variable_opens_it_to_other_machines_and_a_stop_ends_the_hook(container, tmp_path):
+    (tmp_path / "ready.d").mkdir()
+    (tmp_path / "ready.d/1.sh").write_text(f"flock {tmp_path}/lock sh -c 'echo hanging; sleep 120'; true")
+    with container.run(
+        "--init-dir", tmp_path, SERVICES="kms", GATEWAY_LISTEN="0.0.0.0:4566", MERIDIAN_CONTROL_TOKEN=TOKEN
+    ):
+        container.wait_for("hanging")
         for port in (4566, 8080, 7599):
             with pytest.raises(ConnectionRefusedError):
                 socket.create_connection((container.host.address, port))
+    network.run("flock", "--wait", 60, tmp_path / "lock", "true")
 
 
 def test_a_seed_that_cannot_be_honoured_ends_the_start(container, tmp_path):
@@ -115,3 +131,12 @@ def test_a_seed_that_cannot_be_honoured_ends_the_start(container, tmp_path):
     with container.run(SEED_PATH=tmp_path / "seed.yaml") as process:
         assert process.wait(60) != 0
     assert "UUID" in container.log() and "started" not in container.log() and "Ready" not in container.log()
+
+
+@pytest.mark.full
+def test_a_seed_outlasts_the_reset_of_an_emulator(ministack, container, tmp_path):
+    (tmp_path / "seed.yaml").write_text(SEED)
+    with container.run("--drop-in-remote", SEED_PATH=tmp_path / "seed.yaml", MERIDIAN_EMULATOR=ministack):
+        container.wait_for("Ready.")
+        assert urllib3.PoolManager().request("POST", f"{container.url(4566)}/_ministack/reset").status == 200
+        assert KEY_ID in round_trip(Caller(container.url(8080), "AKIA" + "X" * 16)("kms"), "alias/orders")

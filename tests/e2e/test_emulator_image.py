@@ -61,7 +61,7 @@ def project(directory, file, text, port, **changes):
 
 
 def test_a_compose_project_with_a_hook_starts_empty_after_a_kill(host, shared):
-    compose = project(shared / "hook", "keys.sh", HOOK, 4566)
+    compose = project(shared / "hook", "keys.sh", HOOK, 4566, environment=["SERVICES=kms", "MERIDIAN_CONTROL_TOKEN="])
     for _ in range(2):
         assert host.run(f"{compose} run --rm app") == f"kept arn:aws:kms:us-east-1:000000000000:key/{KEY_ID}"
         assert "SUCCESSFUL" in host.run("curl -f 127.0.0.1:4566/_localstack/init/ready")
@@ -78,10 +78,10 @@ def test_a_compose_project_with_a_seed(host, shared):
     assert host.run(f"{compose} run --rm app") == f"kept arn:aws:kms:eu-west-2:111122223333:key/{KEY_ID}"
 
 
-def test_a_hook_uses_the_other_services_that_the_project_lists(host, shared):
+def test_a_hook_uses_other_services(host, shared):
     hook = HOOK + "awslocal s3 mb s3://orders\nawslocal sqs create-queue --queue-name orders\n"
     hook += "echo kept | awslocal s3 cp - s3://orders/1 --sse aws:kms --sse-kms-key-id alias/orders\n"
-    compose = project(shared / "services", "keys.sh", hook, 4566, environment=["SERVICES=kms,s3,sqs"])
+    compose = project(shared / "services", "keys.sh", hook, 4566)
     aws = f"{compose} run --rm --entrypoint aws app"
     assert host.run(f"{aws} s3 cp s3://orders/1 -") == "kept"
     assert '"s3": "running"' in host.run("curl -f 127.0.0.1:4566/_localstack/health")

@@ -5,6 +5,7 @@ use meridian_local::{
     credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
     user_command::{Environment, Process, Workspace},
 };
+use meridian_services::{Leniency, Placeholders};
 use std::{path::PathBuf, time::Duration};
 use tokio::time::timeout;
 
@@ -81,7 +82,7 @@ impl<'a> Job<'a> {
             number,
         )
         .await?;
-        let proxy = Proxy::start(options.port, options.account.unwrap_or(AccountId::LOCAL)).await;
+        let proxy = Proxy::start(options.port).await;
         let mut proxy = proxy.map_err(|error| Error::Listen(options.port, error))?;
         // In the record, so that its keys outlast a test that is killed.
         let directory = test.record.new_cluster_directory("running")?;
@@ -91,13 +92,23 @@ impl<'a> Job<'a> {
         let region = options.region.as_ref().or(test.regions.first());
         let root = account.to_string();
         let key = (
-            if options.services.is_drop_in() {
+            if cluster.plan.serving.has_drop_in_front() {
                 ACCESS_KEY_ID
             } else {
                 &root
             },
             SECRET_ACCESS_KEY,
         );
+        if let Some(region) = region {
+            let drop_in = cluster.plan.placeholders();
+            proxy.accept_placeholders(Placeholders {
+                key_id: key.0.to_owned(),
+                secret: key.1,
+                region: region.clone(),
+                leniency: drop_in.as_ref().map_or(Leniency::Signed, |it| it.leniency),
+                are_issued_keys_marked: drop_in.is_some_and(|it| it.are_issued_keys_marked),
+            });
+        }
         let mut environment = Environment::new(&proxy.url, region.map_or("", Region::as_str), key);
         // The default, in place of the cluster or deployment that the user's shell has selected.
         environment.set("MERIDIAN_DATA_DIR", ".meridian/local");

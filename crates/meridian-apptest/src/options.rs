@@ -197,9 +197,11 @@ impl Options {
         };
         let state = args.state.iter().map(|path| state_directory(path));
         let seed = args.seed.as_deref().map(Seed::read).transpose();
+        let seed = seed.map_err(|error| Error::Options(kms_os::error::explain(&error)))?;
+        let region = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
         let mut options = Self {
             reset: words("--reset", &args.reset).transpose()?,
-            seed: seed.map_err(|error| Error::Options(kms_os::error::explain(&error)))?,
+            seed: seed.map(|it| it.for_program_in(region.as_ref())),
             working_directory: env::current_dir().map_err(Error::System)?,
             isolation: Isolation::Overlay,
             isolation_without_overlay: Isolation::Copy,
@@ -212,7 +214,7 @@ impl Options {
             check: words("--check", &args.check).transpose()?,
             state: state.collect::<Result<_, _>>()?,
             account: args.account,
-            region: variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")),
+            region,
             hang_after: Duration::from_millis(args.hang_after.map_or(10_000, Span::as_ms)),
             time_limit: Duration::from_millis(args.time_limit.as_ms()),
             command: args.command,

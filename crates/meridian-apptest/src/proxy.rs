@@ -1,7 +1,6 @@
 //! The endpoint that the program calls. It records KMS requests, injects the fault of the current
 //! run, and forwards everything else to the cluster's gateway.
 
-pub(crate) mod credentials;
 pub(crate) mod pages;
 pub(crate) mod rare;
 pub(crate) mod recording;
@@ -16,21 +15,23 @@ use hyper_util::{
 };
 use kms_client::Endpoint;
 use kms_os::{error::FileError, staleness};
-use kms_types::{AccountId, Region, limits::MAX_REQUEST_BYTES};
+use kms_types::{Region, limits::MAX_REQUEST_BYTES};
 use meridian_local::{
     call_fault::{InjectedError, befall},
     gateway::signed_by,
     key_use::CallerId,
     layout::DataDir,
 };
-use meridian_services::{Body, Front, FrontSettings, full, is_for_emulator};
+use meridian_services::{
+    Body, Front, FrontSettings, Leniency, Placeholders, check_drop_in, full, is_for_emulator,
+};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
     io,
     net::Ipv4Addr,
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 use tokio::{net::TcpListener, task::JoinSet};
@@ -40,7 +41,6 @@ use crate::{
     services::{self, ProxyLink},
     trace::{Call, Outcome, text},
 };
-
 use rare::{PreparedResponse, RareResponse};
 use recording::{OpenCall, Recording};
 
@@ -48,8 +48,8 @@ use recording::{OpenCall, Recording};
 const COUNT_PATH: &str = "/_meridian/requests";
 
 pub(crate) struct Shared {
-    /// Stands in for placeholder credentials.
-    account: AccountId,
+    /// Applied here, and not by the gateway, because the recording needs the real caller.
+    placeholders: OnceLock<Placeholders>,
     gateway: Mutex<Option<Endpoint>>,
     recording: Mutex<Arc<Mutex<Recording>>>,
     front: Mutex<Option<Arc<Front>>>,
@@ -65,11 +65,11 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    pub(crate) async fn start(port: u16, account: AccountId) -> io::Result<Self> {
+    pub(crate) async fn start(port: u16) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
         let url = format!("http://{}", listener.local_addr()?);
         let shared = Arc::new(Shared {
-            account,
+            placeholders: OnceLock::new(),
             gateway: Mutex::default(),
             recording: Mutex::new(Arc::new(Mutex::new(Recording::new(None)))),
             front: Mutex::default(),
@@ -91,6 +91,10 @@ impl Proxy {
 
     pub(crate) fn forward_to(&self, gateway: Endpoint) {
         *lock(&self.shared.gateway) = Some(gateway);
+    }
+
+    pub(crate) fn accept_placeholders(&self, placeholders: Placeholders) {
+        self.shared.placeholders.get_or_init(|| placeholders);
     }
 
     /// Starts forwarding the other AWS services to an emulator.
@@ -199,10 +203,14 @@ impl Shared {
         {
             head.headers.insert(header::HOST, host);
         }
-        let mut request = Request::from_parts(head, body.map_err(io::Error::other)?.to_bytes());
-        if !front.as_ref().is_some_and(|front| front.is_drop_in()) {
-            credentials::replace_placeholder(&mut request, self.account);
+        let body = body.map_err(io::Error::other)?.to_bytes();
+        let placeholders = self.placeholders.get().ok_or(io::ErrorKind::NotConnected)?;
+        if placeholders.leniency != Leniency::Signed
+            && let Err(error) = check_drop_in(&head, &body)
+        {
+            return Ok(meridian_services::error_response(&head, error).map(full));
         }
+        let request = placeholders.replace(head, body).map_err(io::Error::other)?;
         let shared = &*self;
         let response = match front {
             Some(front) => {

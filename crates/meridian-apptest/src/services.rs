@@ -31,7 +31,7 @@ use crate::{
 /// The proxy listens only on loopback.
 pub(crate) const PEER: Peer = Peer {
     is_near: true,
-    is_loopback: true,
+    is_trusted: true,
 };
 
 pub(crate) struct ProxyLink {

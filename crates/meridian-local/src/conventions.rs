@@ -4,7 +4,7 @@ mod hooks;
 mod status;
 mod variables;
 
-pub(crate) use hooks::{HookRunner, HookStage};
+pub(crate) use hooks::{HookRunner, HookStage, find_hooks};
 pub(crate) use status::{EmulatorStatus, plain_response};
 pub(crate) use variables::EmulationPlan;
 

@@ -111,7 +111,10 @@ pub enum SpecError {
         reason: String,
     },
     /// A Region cannot be added on demand.
-    #[error("the identity home {0} is down; start it, or name the new Region in --regions")]
+    #[error(
+        "the identity home {0} is down; start it, or name the new Region in --regions or, for \
+         `local emulate`, in MERIDIAN_REGIONS"
+    )]
     HomeStopped(String),
     /// Requests would be forwarded in a loop.
     #[error("--services names Meridian's own port {0}; move the emulator, or use --emulator")]

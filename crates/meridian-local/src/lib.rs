@@ -65,3 +65,14 @@ pub mod target;
 pub mod user_command;
 
 pub use meridian_services::{EmulatorUrl, service_name};
+
+/// Removes the repeats from a short list, and keeps its order.
+pub fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut kept = Vec::new();
+    for item in items {
+        if !kept.contains(&item) {
+            kept.push(item);
+        }
+    }
+    kept
+}

@@ -35,6 +35,8 @@ pub struct Seed {
     /// The keys, made in their order.
     #[serde(default, rename = "key")]
     pub keys: Vec<SeedKey>,
+    #[serde(skip)]
+    is_local_kms: bool,
 }
 
 /// One key.
@@ -87,6 +89,15 @@ impl Seed {
             let path = path.to_owned();
             SeedError::File { path, text }.into()
         })
+    }
+
+    /// Puts the keys of a local-kms seed, which cannot name a Region, into the program's own.
+    #[must_use]
+    pub fn for_program_in(mut self, region: Option<&Region>) -> Self {
+        for key in self.keys.iter_mut().filter(|_| self.is_local_kms) {
+            key.region = region.cloned();
+        }
+        self
     }
 
     /// Makes what is not there yet: a key by its id, or by its first alias. It changes nothing

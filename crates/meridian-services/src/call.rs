@@ -244,7 +244,7 @@ impl Call {
         let claim = SignatureClaim::read(&self.head, declared, now())?;
         let context = &mut self.context;
         context.region = parse_region(&claim.region)?;
-        if context.front.settings.drop_in.is_some() && self.peer.is_loopback {
+        if context.front.settings.drop_in.is_some() && self.peer.is_trusted {
             // This adds the Region, which alone has the signing key.
             context.front.query_region(&context.region, None).await?;
             context.await_identities().await?;

@@ -45,10 +45,10 @@ const REPLICATION_WAIT: Duration = Duration::from_secs(2);
 /// The other end of a client's socket.
 #[derive(Clone, Copy)]
 pub struct Peer {
-    /// It is on this machine, and may send anonymous requests.
+    /// It is on this machine or trusted, and may send anonymous requests.
     pub is_near: bool,
-    /// It has a loopback address, and may use placeholders and reset the cluster.
-    pub is_loopback: bool,
+    /// It may use placeholders and reset the cluster: on loopback, or with `--drop-in-remote`.
+    pub is_trusted: bool,
 }
 
 #[derive(Default)]
@@ -157,7 +157,7 @@ impl Front {
         peer: Peer,
     ) -> Result<Option<Context>> {
         let Credential { id, service, .. } = credential;
-        let Some(default) = self.settings.drop_in.filter(|_| peer.is_loopback) else {
+        let Some(default) = self.settings.drop_in.filter(|_| peer.is_trusted) else {
             return Ok(None);
         };
         let region = credential
@@ -303,7 +303,7 @@ pub(crate) async fn reset(call: &Call) -> Reply {
         return call.forward().await;
     }
     // A reset destroys keys, and any web page can send a POST to a loopback port.
-    if !call.peer.is_loopback || is_from_web_page(&call.head.headers) {
+    if !call.peer.is_trusted || is_from_web_page(&call.head.headers) {
         return Err(Error::api(
             403,
             "AccessDenied",

@@ -38,7 +38,7 @@ pub use emulator_url::EmulatorUrl;
 pub use error::Error;
 pub use front::{Cluster, Front, FrontSettings, ServicesReport, is_signature_check};
 pub use payload::{Body, full};
-pub use placeholders::{Leniency, Placeholders, check_drop_in, is_from_web_page, sign_again};
+pub use placeholders::{Leniency, Placeholders, check_drop_in, is_from_web_page};
 pub use protocol::{
     error_response, is_for_emulator, is_for_resource, query_error, reject, service_of,
 };

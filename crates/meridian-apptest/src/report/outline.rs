@@ -1,5 +1,7 @@
 //! Separates what is particular to a program from what nearly every program shows.
 
+use meridian_local::distinct;
+
 use super::{Finding, Report, Severity};
 
 pub(super) const DEFAULTS_HEADING: &str = "From the defaults of the SDK and of KMS";
@@ -46,15 +48,4 @@ impl Report {
         }
         (!parts.is_empty()).then(|| parts.join("; "))
     }
-}
-
-/// Keeps the order.
-fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
-    let mut found = Vec::new();
-    for item in items {
-        if !found.contains(&item) {
-            found.push(item);
-        }
-    }
-    found
 }

@@ -8,6 +8,7 @@ use std::{
     env,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -18,8 +19,9 @@ use super::{
 };
 use crate::{
     control_api::{self, Access},
-    conventions::{EmulationPlan, EmulatorStatus, HookRunner, HookStage},
+    conventions::{EmulationPlan, EmulatorStatus, HookRunner, HookStage, find_hooks},
     credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
+    emulator::keep_through_resets,
     error::{ClusterError, Error, SpecError, io_error},
     gateway::extra_door,
     generate, identities,
@@ -69,7 +71,20 @@ pub struct EmulateArgs {
 
 pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
     let variable = |name: &str| Some(env::var_os(name)?.to_string_lossy().into_owned());
-    let plan = EmulationPlan::new(&variable, |path| path.try_exists().unwrap_or(true))?;
+    let found = find_hooks(
+        args.init_dir
+            .as_deref()
+            .unwrap_or(Path::new("/etc/localstack/init")),
+    )?;
+    let mut plan = EmulationPlan::new(
+        &variable,
+        |path| path.try_exists().unwrap_or(true),
+        !found.is_empty(),
+    )?;
+    if args.init_dir.is_some() && found.is_empty() {
+        plan.warnings
+            .push("--init-dir has no hooks; they belong in its `ready.d`".into());
+    }
     let address = if args.drop_in_remote {
         plan.address
     } else {
@@ -99,11 +114,11 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
     cluster.serving.account = Some(AccountId::LOCAL);
     cluster.save(&dir)?;
     warn_if_trusting(&cluster);
-    let hooks = hook_runner(args, &plan, &dir, &cluster);
+    let hooks = hook_runner(args, EmulatorStatus::starting(&plan, found), &dir, &cluster);
 
     let mut running = None;
     let result = tokio::select! {
-    result = serve(args, &plan, &hooks, (&dir, cluster), &mut running) => result,
+    result = serve(&plan, &hooks, (&dir, cluster), &mut running) => result,
     () = signals.any() => Ok(()),
     };
     if let Some(running) = running {
@@ -119,21 +134,13 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
 
 /// Returns after `local down`. The cluster goes into `slot`, which outlives a cancellation.
 async fn serve(
-    args: &EmulateArgs,
     plan: &EmulationPlan,
     hooks: &HookRunner,
     (dir, cluster): (&DataDir, Cluster),
     slot: &mut Option<Running>,
 ) -> Result<(), Error> {
     let seed = plan.local_kms.seed.as_deref().map(Seed::read).transpose()?;
-    let found = hooks.discover(
-        args.init_dir
-            .as_deref()
-            .unwrap_or(Path::new("/etc/localstack/init")),
-    )?;
-    if args.init_dir.is_some() && found == 0 {
-        say_err!("meridian: warning: --init-dir has no hooks; they belong in its `ready.d`");
-    }
+
     hooks.run(HookStage::Boot).await;
     hooks.run(HookStage::Start).await;
 
@@ -158,6 +165,11 @@ async fn serve(
         let mut reordered = Cluster::clone(&cluster);
         reordered.regions.sort_by_key(|it| it.name != *region);
         seed.apply_as(&account, dir, &reordered).await?;
+        keep_through_resets(dir, &cluster, plan.local_kms.seed.as_deref(), true).await?;
+        say!(
+            "seeded {} keys in {region}, account {account}",
+            seed.keys.len()
+        );
     }
     // Only now, because the clients of local-kms take an open port to mean that the keys exist.
     if let Some(port) = plan.local_kms_port() {
@@ -165,6 +177,8 @@ async fn serve(
             key_id: account,
             region: region.clone(),
             leniency: Leniency::Pinned,
+            // The front would take any other key to its own account.
+            are_issued_keys_marked: true,
             ..it
         });
         running.serve(extra_door(place(port), pinned)?);
@@ -184,17 +198,17 @@ async fn serve(
 
 fn hook_runner(
     args: &EmulateArgs,
-    plan: &EmulationPlan,
+    status: Arc<EmulatorStatus>,
     dir: &DataDir,
     cluster: &Cluster,
 ) -> HookRunner {
     let endpoint = cluster.endpoint();
-    let region = plan.regions.first().map_or("", |it| it.as_str());
+    let region = cluster.regions.first().map_or("", |it| it.name.as_str());
     let mut environment = Environment::new(&endpoint, region, (ACCESS_KEY_ID, SECRET_ACCESS_KEY));
     environment.add_services(&endpoint);
     environment.set(DATA_DIR_VARIABLE, &dir.root().to_string_lossy());
     HookRunner {
-        status: EmulatorStatus::starting(plan),
+        status,
         endpoint,
         isolation: (!args.keep_aws_config).then_some(environment),
     }

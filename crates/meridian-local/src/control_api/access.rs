@@ -40,7 +40,8 @@ impl Access {
 
     /// Returns the token that the environment asks for.
     pub fn chosen_token() -> Result<Option<String>, SpecError> {
-        let Some(token) = env::var_os(TOKEN_VARIABLE) else {
+        // Compose passes a variable that is not set as an empty one.
+        let Some(token) = env::var_os(TOKEN_VARIABLE).filter(|it| !it.is_empty()) else {
             return Ok(None);
         };
         let token = token.to_string_lossy().trim().to_owned();

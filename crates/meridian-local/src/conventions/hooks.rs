@@ -1,6 +1,7 @@
 //! Finds and runs LocalStack's init hooks.
 
 use kms_os::{file, say, say_err, table::escape_text};
+use rustix::process::{Pid, Signal, kill_process_group};
 use serde::Serialize;
 use std::{
     fs,
@@ -10,7 +11,7 @@ use std::{
     process::Stdio,
     sync::Arc,
 };
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 use walkdir::WalkDir;
 
 use super::EmulatorStatus;
@@ -30,7 +31,7 @@ pub(crate) enum HookStage {
 
 /// One script, as the init routes show it.
 #[derive(Clone, Serialize)]
-pub(super) struct Hook {
+pub(crate) struct Hook {
     pub(super) stage: HookStage,
     name: String,
     state: HookState,
@@ -55,6 +56,22 @@ pub(crate) struct HookRunner {
     pub(crate) isolation: Option<Environment>,
 }
 
+/// Ends an interrupted hook with its children. A finished one may leave a server running.
+struct HookProcess(Child);
+
+impl Drop for HookProcess {
+    fn drop(&mut self) {
+        if let Some(group) = self
+            .0
+            .id()
+            .and_then(|id| Pid::from_raw(id.try_into().ok()?))
+        {
+            // This fails only if the group has just ended.
+            let _ = kill_process_group(group, Signal::KILL);
+        }
+    }
+}
+
 impl HookStage {
     pub(super) const ALL: [Self; 4] = [Self::Boot, Self::Start, Self::Ready, Self::Shutdown];
 
@@ -68,28 +85,29 @@ impl HookStage {
     }
 }
 
-impl HookRunner {
-    /// Lists the hooks under `root`, which need not exist, and returns their number.
-    pub(crate) fn discover(&self, root: &Path) -> Result<usize, Error> {
-        for stage in HookStage::ALL {
-            let directory = root.join(format!("{}.d", stage.name()));
-            for path in scripts_in(&directory).map_err(io_error("read", &directory))? {
-                let name = path
-                    .file_name()
-                    .unwrap_or_default()
-                    .to_string_lossy()
-                    .into_owned();
-                self.status.progress().hooks.push(Hook {
-                    stage,
-                    name,
-                    state: HookState::Unknown,
-                    path,
-                });
-            }
+/// Lists the hooks under `root`, which need not exist.
+pub(crate) fn find_hooks(root: &Path) -> Result<Vec<Hook>, Error> {
+    let mut hooks = Vec::new();
+    for stage in HookStage::ALL {
+        let directory = root.join(format!("{}.d", stage.name()));
+        for path in scripts_in(&directory).map_err(io_error("read", &directory))? {
+            let name = path
+                .file_name()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into_owned();
+            hooks.push(Hook {
+                stage,
+                name,
+                state: HookState::Unknown,
+                path,
+            });
         }
-        Ok(self.status.progress().hooks.len())
     }
+    Ok(hooks)
+}
 
+impl HookRunner {
     /// A hook that fails does not stop the others, because projects rely on that.
     pub(crate) async fn run(&self, stage: HookStage) {
         let hooks = self.status.progress().hooks.clone();
@@ -120,16 +138,16 @@ impl HookRunner {
         if let Some(environment) = &self.isolation {
             environment.apply(&mut command);
         }
-        let status = command
+        let child = command
             .env("AWS_ENDPOINT_URL", &self.endpoint)
             .env(
                 "LOCALSTACK_HOST",
                 self.endpoint.trim_start_matches("http://"),
             )
             .stdin(Stdio::null())
-            .kill_on_drop(true)
-            .status()
-            .await?;
+            .process_group(0)
+            .spawn()?;
+        let status = HookProcess(child).0.wait().await?;
         match status.success() {
             true => Ok(()),
             false => Err(io::Error::other(status.to_string())),
@@ -172,23 +190,26 @@ fn command_for(path: &Path, copy: &mut tempfile::NamedTempFile) -> io::Result<Co
         return Ok(command);
     }
     let bytes = file::read(path)?;
-    let original = String::from_utf8_lossy(&bytes);
-    let text = original
-        .trim_start_matches('\u{feff}')
-        .replace("\r\n", "\n");
+    // `file::read` has removed a BOM and CRLF, and has checked the size.
+    let is_clean = *bytes == fs::read(path)?;
+    let text = String::from_utf8_lossy(&bytes).into_owned();
     let interpreter = text.lines().next().and_then(|line| line.strip_prefix("#!"));
-    if text == original
-        && interpreter.is_some()
-        && fs::metadata(path)?.permissions().mode() & 0o111 != 0
-    {
+    if is_clean && interpreter.is_some() && fs::metadata(path)?.permissions().mode() & 0o111 != 0 {
         return Ok(Command::new(path));
     }
-    copy.write_all(text.as_bytes())?;
     let mut words = interpreter.unwrap_or_default().split_whitespace();
     let mut command = Command::new(words.next().unwrap_or("bash"));
-    // Sourced, so that `$0` still leads to the files beside the script.
-    let source = format!(". {}", shell_words::quote(&copy.path().to_string_lossy()));
-    command.args(words).args(["-c", &source]).arg(path);
+    command.args(words);
+    if !is_clean {
+        // Sourced, so that `$0` still leads to the files beside the script. BASH_SOURCE would not.
+        let text = ["${BASH_SOURCE[0]}", "${BASH_SOURCE}", "$BASH_SOURCE"]
+            .iter()
+            .fold(text.clone(), |text, name| text.replace(name, "${0}"));
+        copy.write_all(text.as_bytes())?;
+        let source = format!(". {}", shell_words::quote(&copy.path().to_string_lossy()));
+        command.args(["-c", &source]);
+    }
+    command.arg(path);
     Ok(command)
 }
 
@@ -201,29 +222,39 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let log = root.path().join("log");
         let line = format!("basename \"$0\" >>{}", log.display());
+        let guard = "[[ ${BASH_SOURCE[0]} == $0 ]]";
         for (name, text) in [
-            ("a/5.sh", line.clone()),
+            ("a/5.sh", format!("{guard} && {line}")),
             (
                 "b1.sh",
-                format!("\u{feff}#!/usr/bin/env bash\r\n{line}\r\n"),
+                format!("\u{feff}#!/usr/bin/env bash\r\n{guard} && {line}\r\n"),
             ),
             ("b2.sh", format!("#!/bin/sh -e\nfalse\n{line}\n")),
             ("c 3.SH", format!("#!/bin/sh\n{line}\n")),
             ("..data/b1.sh", line.clone()),
+            ("d4.sh", format!("#!/bin/sh\r\n{line}\r\n")),
             ("notes.txt", line.clone()),
         ] {
             let path = root.path().join("ready.d").join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
+        fs::set_permissions(
+            root.path().join("ready.d/d4.sh"),
+            fs::Permissions::from_mode(0o755),
+        )
+        .unwrap();
         let runner = HookRunner {
             status: EmulatorStatus::without_hooks(),
             endpoint: String::new(),
             isolation: None,
         };
-        runner.discover(root.path()).unwrap();
+        runner.status.progress().hooks = find_hooks(root.path()).unwrap();
         runner.run(HookStage::Ready).await;
-        assert_eq!(fs::read_to_string(log).unwrap(), "b1.sh\nc 3.SH\n5.sh\n");
+        assert_eq!(
+            fs::read_to_string(log).unwrap(),
+            "b1.sh\nc 3.SH\nd4.sh\n5.sh\n"
+        );
         let hooks = &runner.status.progress().hooks;
         let failed: Vec<_> = hooks
             .iter()

@@ -26,13 +26,14 @@ pub(super) struct Progress {
 }
 
 impl EmulatorStatus {
-    pub(crate) fn starting(plan: &EmulationPlan) -> Arc<Self> {
+    pub(crate) fn starting(plan: &EmulationPlan, hooks: Vec<Hook>) -> Arc<Self> {
         let names = OWN_SERVICES
             .map(str::to_owned)
             .into_iter()
             .chain(plan.other_services.clone());
         Arc::new(Self(Mutex::new(Progress {
             services: names.map(|name| (name, plan.is_eager)).collect(),
+            hooks,
             ..Progress::default()
         })))
     }

@@ -2,6 +2,7 @@
 
 use kms_types::{AccountId, Region};
 use std::{
+    env,
     fmt::Display,
     net::{IpAddr, Ipv4Addr},
     num::NonZeroU16,
@@ -12,11 +13,15 @@ use std::{
 use super::OWN_SERVICES;
 use crate::{
     credentials::parse_account,
+    distinct,
     emulator::{EmulatorArgs, checked_command},
     error::SpecError,
 };
 
 const MAX_VALUE_BYTES: usize = 4096;
+const MOTO: &str = "moto_server";
+/// The health route lists these for an emulator, unless SERVICES names others.
+const USUAL_SERVICES: &str = "dynamodb,ec2,lambda,logs,rds,s3,secretsmanager,sns,sqs,ssm";
 const SEED_PATH: [&str; 2] = ["KMS_SEED_PATH", "SEED_PATH"];
 const KMS_REGION: [&str; 2] = ["KMS_REGION", "REGION"];
 
@@ -52,6 +57,7 @@ impl EmulationPlan {
     pub(crate) fn new(
         variable: &dyn Fn(&str) -> Option<String>,
         exists: impl Fn(&Path) -> bool,
+        has_hooks: bool,
     ) -> Result<Self, SpecError> {
         let variables = Variables(variable);
         let seed = variables.parse(&SEED_PATH, "/init/seed.yaml", PathBuf::from_str)?;
@@ -68,8 +74,13 @@ impl EmulationPlan {
         let places = variables.parse(&["GATEWAY_LISTEN", "EDGE_PORT"], "4566", |it| {
             parse_list(it, parse_place)
         })?;
+        // Without SERVICES, LocalStack serves everything, and hooks rely on that.
+        let has_moto = env::split_paths(&variable("PATH").unwrap_or_default())
+            .any(|it| exists(&it.join(MOTO)));
+        let is_implied = has_hooks && has_moto || variables.get(&["MERIDIAN_EMULATOR"]).is_some();
+        let implied = if is_implied { USUAL_SERVICES } else { "" };
         let mut other_services =
-            variables.parse(&["SERVICES"], "", |it| parse_list(it, parse_service))?;
+            variables.parse(&["SERVICES"], implied, |it| parse_list(it, parse_service))?;
         other_services.retain(|name| !OWN_SERVICES.contains(&name.as_str()));
         let control_port = variables.parse(&["MERIDIAN_CONTROL_PORT"], "7599", parse_port)?;
         let mut plan = Self {
@@ -153,7 +164,7 @@ impl Variables<'_> {
     }
 
     fn emulator(&self, is_needed: bool) -> Result<EmulatorArgs, SpecError> {
-        let default = if is_needed { "moto_server" } else { "" };
+        let default = if is_needed { MOTO } else { "" };
         self.parse(&["MERIDIAN_EMULATOR"], default, |text| {
             let mut flags = EmulatorArgs {
                 drop_in: true,
@@ -181,7 +192,7 @@ impl Variables<'_> {
             });
         let seed = self.get(&SEED_PATH).filter(|_| local_kms.seed.is_none());
         let seed = seed
-            .map(|(name, _)| format!("the file in {name} does not exist, so no keys are seeded"));
+            .map(|(name, path)| format!("{name}={path:?} does not exist, so no keys are seeded"));
         data.into_iter().chain(seed).collect()
     }
 }
@@ -194,16 +205,6 @@ fn parse_list<T>(
         .filter(|it| !it.is_empty())
         .map(parse)
         .collect()
-}
-
-fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<T> {
-    let mut kept = Vec::new();
-    for item in items {
-        if !kept.contains(&item) {
-            kept.push(item);
-        }
-    }
-    kept
 }
 
 fn parse_port(text: &str) -> Result<u16, &'static str> {
@@ -256,7 +257,7 @@ mod tests {
                 .split(';')
                 .find_map(|it| Some(it.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
         };
-        EmulationPlan::new(&variable, |_| has_seed)
+        EmulationPlan::new(&variable, |_| has_seed, false)
     }
 
     #[test]
@@ -315,6 +316,10 @@ mod tests {
         );
         let named = emulator("SERVICES=s3;MERIDIAN_EMULATOR=http://moto:5000");
         assert!(named.emulator.is_none() && named.services.is_some());
+        for (has_moto, has_hooks) in [(true, true), (true, false), (false, true)] {
+            let plan = EmulationPlan::new(&|_| None, |_| has_moto, has_hooks).unwrap();
+            assert_eq!(plan.emulator.emulator.is_some(), has_moto && has_hooks);
+        }
     }
 
     #[test]

@@ -42,7 +42,10 @@ impl OnDemand {
             // A task of its own, so that a client that hangs up leaves no half-added Region.
             let added = tokio::spawn(self.clone().add(region.clone())).await;
             let added = added.unwrap_or_else(|error| Err(error.to_string()));
-            added.map_err(|reason| Refusal::RegionNotAdded { region, reason })?;
+            added.map_err(|reason| match pools.values().any(|it| it.is_down()) {
+                true => Refusal::RegionUnavailable { region, reason },
+                false => Refusal::RegionNotAdded { region, reason },
+            })?;
         }
         Ok(())
     }

@@ -33,6 +33,9 @@ pub(super) enum Refusal {
     /// A Region that a request names could not be added on demand.
     #[error("cannot add `{region}` to the cluster: {reason}")]
     RegionNotAdded { region: Region, reason: String },
+    /// The same during an outage, which clients must not take for a mistake of their own.
+    #[error("cannot add `{region}` to the cluster while a Region is down: {reason}")]
+    RegionUnavailable { region: Region, reason: String },
     /// The cluster has no data Region.
     #[error("no Region is available for this request")]
     NoRegion,
@@ -60,7 +63,10 @@ impl Refusal {
                 StatusCode::PAYLOAD_TOO_LARGE,
                 "RequestEntityTooLargeException",
             ),
-            Self::NoNode(_) | Self::NoAnswer(_) | Self::NoRegion => (
+            Self::NoNode(_)
+            | Self::NoAnswer(_)
+            | Self::NoRegion
+            | Self::RegionUnavailable { .. } => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "ServiceUnavailableException",
             ),

@@ -29,7 +29,7 @@ impl Client {
     pub(super) fn peer(self) -> meridian_services::Peer {
         meridian_services::Peer {
             is_near: self.is_near,
-            is_loopback: self.is_trusted,
+            is_trusted: self.is_trusted,
         }
     }
 

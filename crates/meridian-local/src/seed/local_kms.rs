@@ -95,7 +95,10 @@ pub(super) fn parse(source: &str) -> Result<Seed, LocalKmsError> {
         let (key, name) = found.ok_or(LocalKmsError::Alias(number))?;
         key.aliases.push(name.to_owned());
     }
-    Ok(Seed { keys })
+    Ok(Seed {
+        keys,
+        is_local_kms: true,
+    })
 }
 
 /// Returns each key with the prefix of its list's specs, which is empty in a flat list.

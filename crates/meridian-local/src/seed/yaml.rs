@@ -14,7 +14,7 @@ const BYTES_PER_VALUE: usize = 64;
 /// No variant quotes the file, which has key material.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(super) enum YamlError {
-    #[error("a YAML seed may have at most 1 MiB; split it, and pass each part to --seed in turn")]
+    #[error("a YAML seed may have at most 1 MiB; create the other keys through the API")]
     TooLarge,
     #[error("line {0}: the nesting exceeds {MAX_DEPTH} levels; remove what is no key or alias")]
     TooDeep(usize),
