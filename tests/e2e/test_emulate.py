@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import signal
 import socket
 
 import pytest
@@ -134,9 +135,13 @@ def test_a_seed_that_cannot_be_honoured_ends_the_start(container, tmp_path):
 
 
 @pytest.mark.full
-def test_a_seed_outlasts_the_reset_of_an_emulator(ministack, container, tmp_path):
+def test_a_seed_outlasts_the_reset_of_an_emulator_whose_end_is_unhealthy(ministack, container, tmp_path):
+    ministack = f"sh -c 'echo $$ >{tmp_path}/pid; exec {ministack}'"
     (tmp_path / "seed.yaml").write_text(SEED)
     with container.run("--drop-in-remote", SEED_PATH=tmp_path / "seed.yaml", MERIDIAN_EMULATOR=ministack):
         container.wait_for("Ready.")
         assert urllib3.PoolManager().request("POST", f"{container.url(4566)}/_ministack/reset").status == 200
         assert KEY_ID in round_trip(Caller(container.url(8080), "AKIA" + "X" * 16)("kms"), "alias/orders")
+        assert container.is_healthy()
+        os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)
+        wait_until(lambda: not container.is_healthy(), "the health check fails")

@@ -246,7 +246,7 @@ impl Gateway {
             && ["/health", "/ready", "/metrics"].contains(&head.uri.path())
             && service_of(&head).is_none()
             && !is_for_resource(&head);
-        if !is_for_node && let Some(response) = self.status_response(&head) {
+        if !is_for_node && let Some(response) = self.status_response(&head).await {
             return Ok(response.map(|body| Either::Right(full(body))));
         }
         if self.services.get().is_some() || self.placeholders.is_some() {

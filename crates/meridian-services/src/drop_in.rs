@@ -17,7 +17,7 @@ use std::{
 };
 use tokio::{
     sync::Mutex,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
@@ -40,6 +40,7 @@ const RESET_PATHS: [&str; 2] = ["/_ministack/reset", "/moto-api/reset"];
 const ADMINISTRATOR: &str = "meridian";
 /// Followed by the account, this is the administrator's unique id, which nodes take as its key.
 const ADMINISTRATOR_ID: &str = "AIDAADMIN";
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 const REPLICATION_WAIT: Duration = Duration::from_secs(2);
 
 /// The other end of a client's socket.
@@ -82,6 +83,16 @@ impl Front {
     /// Returns `true` under `--drop-in`.
     pub fn is_drop_in(&self) -> bool {
         self.settings.drop_in.is_some()
+    }
+
+    /// Returns whether the emulator responds now.
+    pub fn reaches_emulator(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async {
+            matches!(
+                timeout(HEALTH_TIMEOUT, default_account(&self.settings.url)).await,
+                Ok(Ok(_))
+            )
+        })
     }
 
     /// Makes the next reset restore the cluster.

@@ -46,7 +46,7 @@ impl Gateway {
     }
 
     /// Serves the health and init routes, and notes which services the other requests use.
-    pub(super) fn status_response(&self, head: &Parts) -> Option<Response<Bytes>> {
+    pub(super) async fn status_response(&self, head: &Parts) -> Option<Response<Bytes>> {
         let status = self.status.get()?;
         if let Some(service) = service_of(head) {
             if !route::is_own_client(&head.headers) {
@@ -65,7 +65,13 @@ impl Gateway {
         // A test that has killed one Region of several must not make its container unhealthy.
         let serves =
             self.restarting.try_read().is_ok() && self.pools().values().any(|it| !it.is_down());
-        status.respond(&head.uri, serves)
+        let response = status.respond(&head.uri, serves)?;
+        match self.services.get() {
+            Some(front) if serves && !front.reaches_emulator().await => {
+                status.respond(&head.uri, false)
+            }
+            _ => Some(response),
+        }
     }
 }
 
