@@ -424,7 +424,7 @@ def test_an_emulator_that_cannot_work_is_explained(binary, tmp_path):
         (["--emulator", "moto_server -p 5000"], "{port}"),
         (["--emulator", "sh -c 'echo no such module; exit 3'"], "no such module"),
         (["--emulator", str(tmp_path / "absent")], "absent"),
-        (["--drop-in"], "--services"),
+        (["--strict"], "--services"),
         (["--port", "5760", "--services", "http://127.0.0.1:5760"], "own port"),
     ):
         result = Cluster(tmp_path / unique()).local("up", "--detach", *flags, check=False)

@@ -444,6 +444,7 @@ mod tests {
             "meridian decrypt",
             "meridian encrypt",
             "meridian kubernetes-plugin",
+            "meridian local emulate",
             "meridian completions",
             "meridian man",
             "meridian drill show",

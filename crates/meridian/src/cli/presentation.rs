@@ -28,7 +28,15 @@ const GROUPS: [(&str, &[&str]); 7] = [
 const LOCAL_GROUPS: [(&str, &[&str]); 8] = [
     (
         "Cluster",
-        &["up", "down", "env", "hosts", "add-region", "remove-region"],
+        &[
+            "up",
+            "emulate",
+            "down",
+            "env",
+            "hosts",
+            "add-region",
+            "remove-region",
+        ],
     ),
     ("Inspection", &["status", "logs", "calls", "faults"]),
     ("Test state", &["heal", "snapshot", "reset"]),
