@@ -192,9 +192,9 @@ bugs! {
     forget_vote: "ForgetVote", 1, TORN;
     skip_directory_sync: "SkipDirectorySync", 2, ORDINARY;
     keep_torn_tail: "KeepTornTail", 4, TORN;
-    ignore_truncation: "IgnoreTruncation", 11, OVERTAKEN;
+    ignore_truncation: "IgnoreTruncation", 20, OVERTAKEN;
     trust_stored_state: "TrustStoredState", 5, ORDINARY;
-    purge_before_durable: "PurgeBeforeDurable", 44, POWER_CUTS;
+    purge_before_durable: "PurgeBeforeDurable", 51, POWER_CUTS;
     read_locally: "ReadLocally", 1, CROWDED;
     leader_reads_locally: "LeaderReadsLocally", 1, PAUSED;
     share_confirmation: "ShareConfirmation", 22, DELAYED;
@@ -203,7 +203,7 @@ bugs! {
     forget_earlier_leases: "ForgetEarlierLeases", 24, LONG_LEASES;
     no_drift_margin: "NoDriftMargin", 17, LONG_LEASES;
     holder_ignores_entries: "HolderIgnoresEntries", 1, LONG_LEASES;
-    lease_by_stopped_clock: "LeaseByStoppedClock", 13, PAUSED_HOLDERS;
+    lease_by_stopped_clock: "LeaseByStoppedClock", 28, PAUSED_HOLDERS;
     lease_by_calendar: "LeaseByCalendar", 18, JUMPING_HOLDERS;
     lease_from_answer: "LeaseFromAnswer", 31, LATE_LEASES;
     retry_as_new: "RetryAsNew", 11, CROWDED;
