@@ -58,6 +58,8 @@ pub enum Request {
     },
     /// Responds once a cluster with `--drop-in` has its first snapshot.
     AwaitServices,
+    /// Lets the health routes of a drop-in report success, now that it has the keys of its seed.
+    NoteSeeded,
     /// Empties the emulator.
     ResetEmulator,
     /// Makes AWS services forget the data keys that they have cached.

@@ -185,6 +185,12 @@ impl Supervisor {
             Request::CheckServiceKeys { .. } | Request::AwaitServices | Request::ResetEmulator => {
                 Reply::Done
             }
+            Request::NoteSeeded => {
+                if let Some(status) = self.gateway.status.get() {
+                    status.note_seeded();
+                }
+                Reply::Done
+            }
             Request::ClearServiceCaches => {
                 if let Some(front) = self.gateway.services.get() {
                     front.clear_caches();

@@ -352,7 +352,8 @@ async fn settled(dir: &DataDir, cluster: &Cluster, age: Age, args: &UpArgs) -> R
         Seed::read(path)?.apply(dir, cluster).await?;
     }
     keep_through_resets(dir, cluster, args.seed.as_deref(), age == Age::New).await?;
-    latency::apply(dir, &args.latency).await.map(drop)
+    latency::apply(dir, &args.latency).await?;
+    control::request(dir, &Request::NoteSeeded).await.map(drop)
 }
 
 fn announce(dir: &DataDir, cluster: &Cluster, as_json: bool) {

@@ -42,7 +42,7 @@ impl EmulatorStatus {
         Arc::new(Self(Mutex::new(Progress {
             hooks: Vec::new(),
             completed: [HookStage::Boot, HookStage::Start, HookStage::Ready].into(),
-            is_seeded: true,
+            is_seeded: false,
             services: OWN_SERVICES.map(|name| (name.to_owned(), false)).into(),
         })))
     }
@@ -150,8 +150,9 @@ mod tests {
     }
 
     #[test]
-    fn no_route_reports_success_while_no_region_serves() {
+    fn no_route_reports_success_before_the_seed_or_while_no_region_serves() {
         let status = EmulatorStatus::without_hooks();
+        status.note_seeded();
         for path in [
             "/",
             "/ready",
@@ -160,6 +161,7 @@ mod tests {
             "/_localstack/init/ready",
         ] {
             assert_eq!(get(&status, path, true).0, 200);
+            assert_eq!(get(&EmulatorStatus::without_hooks(), path, true).0, 503);
             let (code, body) = get(&status, path, false);
             assert!(
                 code == 503 && !body.contains("available") && !body.contains("true"),
@@ -171,6 +173,7 @@ mod tests {
     #[test]
     fn responses_have_the_spaces_that_clients_search_for() {
         let status = EmulatorStatus::without_hooks();
+        status.note_seeded();
         status.note_use("kms");
         assert!(
             get(&status, "/_localstack/health?reload", true)
