@@ -24,6 +24,7 @@ use crate::{
     },
     console_address, control,
     control_api::Access,
+    conventions::EmulatorStatus,
     credentials::parse_account,
     emulator::{EmulatorArgs, keep_through_resets},
     error::{ClusterError, Error, SpecError, io_error},
@@ -278,19 +279,31 @@ fn restart(args: &UpArgs) -> Restart {
     }
 }
 
-fn carriage(direct: bool) -> Carriage {
-    if direct {
+async fn start(
+    dir: &DataDir,
+    cluster: Cluster,
+    restart: Restart,
+    direct: bool,
+) -> Result<Running, Error> {
+    let carriage = if direct {
         Carriage::Direct
     } else {
         Carriage::Supervisor
-    }
+    };
+    // An emulator has health routes of its own.
+    let status = cluster
+        .serving
+        .services
+        .is_none()
+        .then(EmulatorStatus::awaiting_seed);
+    running::start_with_status(dir, cluster, restart, carriage, status).await
 }
 
 /// Runs until a signal or `down`, then leaves nothing running.
 async fn foreground(dir: &DataDir, cluster: Cluster, age: Age, args: &UpArgs) -> Result<(), Error> {
     // Before the first node starts, so that an early Ctrl-C stops nodes in order as well.
     let mut signals = Signals::new(Hangup::Stops)?;
-    let running = running::start(dir, cluster, restart(args), carriage(args.direct)).await?;
+    let running = start(dir, cluster, restart(args), args.direct).await?;
     let _interfaces = args.interfaces.start(dir, &running.cluster)?;
     // Now, and not when all is well: the page shows how the nodes come up.
     if let Some(address) = console_address::address(dir).filter(|_| !args.json) {
@@ -499,7 +512,7 @@ pub(super) async fn supervise(args: &SuperviseArgs) -> Result<(), Error> {
     };
     let mut cluster = Cluster::open(&dir)?;
     cluster.serving.trusts_remote = args.drop_in_remote;
-    let running = running::start(&dir, cluster, restart, carriage(args.direct)).await?;
+    let running = start(&dir, cluster, restart, args.direct).await?;
     let _interfaces = args.interfaces.start(&dir, &running.cluster)?;
     let stopping = running.stopping();
     tokio::select! {

@@ -42,9 +42,16 @@ impl EmulatorStatus {
         Arc::new(Self(Mutex::new(Progress {
             hooks: Vec::new(),
             completed: [HookStage::Boot, HookStage::Start, HookStage::Ready].into(),
-            is_seeded: false,
+            is_seeded: true,
             services: OWN_SERVICES.map(|name| (name.to_owned(), false)).into(),
         })))
+    }
+
+    /// Like [`Self::without_hooks`], but unhealthy until [`Self::note_seeded`].
+    pub(crate) fn awaiting_seed() -> Arc<Self> {
+        let status = Self::without_hooks();
+        status.progress().is_seeded = false;
+        status
     }
 
     pub(crate) fn note_seeded(&self) {
@@ -152,7 +159,6 @@ mod tests {
     #[test]
     fn no_route_reports_success_before_the_seed_or_while_no_region_serves() {
         let status = EmulatorStatus::without_hooks();
-        status.note_seeded();
         for path in [
             "/",
             "/ready",
@@ -161,7 +167,7 @@ mod tests {
             "/_localstack/init/ready",
         ] {
             assert_eq!(get(&status, path, true).0, 200);
-            assert_eq!(get(&EmulatorStatus::without_hooks(), path, true).0, 503);
+            assert_eq!(get(&EmulatorStatus::awaiting_seed(), path, true).0, 503);
             let (code, body) = get(&status, path, false);
             assert!(
                 code == 503 && !body.contains("available") && !body.contains("true"),
@@ -173,7 +179,6 @@ mod tests {
     #[test]
     fn responses_have_the_spaces_that_clients_search_for() {
         let status = EmulatorStatus::without_hooks();
-        status.note_seeded();
         status.note_use("kms");
         assert!(
             get(&status, "/_localstack/health?reload", true)
