@@ -55,7 +55,7 @@ RUN_ELSEWHERE = [
         "test_install.py::test_pip_installs_the_program_and_the_plugin",
     ),
     (
-        'docs/start/install.md#:cargo install --locked --git "$URL" meridian\n',
+        'docs/start/install.md#:AWS_LC_SYS_NO_JITTER_ENTROPY=1 cargo install --locked --git "$URL" meridian\n',
         1,
         "test_install.py::test_cargo_installs_the_program",
     ),
