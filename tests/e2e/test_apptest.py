@@ -14,8 +14,8 @@ import pytest
 
 from harness import emulator_projects, programs, settings
 from harness.cluster import meridian, wait_until
+from harness.daemons import free_port
 from harness.drills import Page
-from harness.services import free_port
 
 # Meridian's own client starts much faster than an SDK. It cannot create keys, so botocore does.
 CREATE_KEY = """import botocore.session; kms = botocore.session.Session().create_client("kms"); \

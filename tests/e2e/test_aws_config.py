@@ -17,6 +17,7 @@ from harness import settings
 from harness.aws_mock import SECRET, AwsMock, KmsCall, expiry
 from harness.clients import refused
 from harness.cluster import meridian, wait_until
+from harness.daemons import free_port
 
 EU = "eu-west-1"
 BOTO3 = "import boto3; boto3.client('kms').generate_data_key(KeyId='alias/a', NumberOfBytes=32)"
@@ -296,8 +297,7 @@ def test_credentials_that_cannot_be_renewed_are_used_until_they_expire(mock, env
 
 def test_the_agent_never_forwards_to_itself(mock, environment):
     mock.serves_kms = True
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     env = environment(AWS_PROFILE="static", AWS_ENDPOINT_URL_KMS=f"http://localhost:{port}")
     with agent(env, f"127.0.0.1:{port}") as call:
         call("AKIACONFIG")

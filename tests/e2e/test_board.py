@@ -1,7 +1,6 @@
 """The board for Grafana: Prometheus answers each of its questions about a running cluster."""
 
 import json
-import socket
 import subprocess
 import urllib.parse
 import urllib.request
@@ -10,6 +9,7 @@ import pytest
 from harness import settings
 from harness.clients import gateway, multi_region_key, refused
 from harness.cluster import wait_until
+from harness.daemons import free_port
 from harness.prometheus import program
 
 pytestmark = pytest.mark.cluster(3, 1)
@@ -27,8 +27,7 @@ def ask(cluster, tmp_path):
     config = tmp_path / "prometheus.yml"
     # JSON is YAML.
     config.write_text(json.dumps({"global": {"scrape_interval": "1s"}, "scrape_configs": [scraped]}))
-    with socket.create_server(("127.0.0.1", 0)) as unused:
-        address = f"127.0.0.1:{unused.getsockname()[1]}"
+    address = f"127.0.0.1:{free_port()}"
     command = [program("prometheus", tmp_path / "debian"), f"--config.file={config}"]
     command += [f"--storage.tsdb.path={tmp_path / 'tsdb'}", f"--web.listen-address={address}"]
     with (tmp_path / "log").open("w") as log:

@@ -2,13 +2,13 @@
 
 import json
 import shlex
-import socket
 import subprocess
 
 import pytest
 
 from harness import drills, programs, settings
 from harness.cluster import Cluster, meridian, wait_until
+from harness.daemons import free_port
 from harness.fixtures import serve
 
 HOME, OTHER, _ = settings.REGIONS
@@ -28,12 +28,6 @@ def cluster(binary, tmp_path_factory):
     for cluster in serve(Cluster(directory / "data", settings.REGIONS, nodes=1)):
         subprocess.run(programs.python("notes.py", "setup"), env=cluster.env(), cwd=directory, check=True)
         yield cluster
-
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 def drill(directory, name, *flags, expect):

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from harness import audit, clients, settings
 from harness.clients import refused
 from harness.cluster import Cluster, wait_until
+from harness.daemons import free_port
 from harness.fixtures import serve
 from harness.identities import client, document, iam, keys_of, kms, policy, session_of
 
@@ -75,14 +76,6 @@ def reached(binary, tmp_path_factory, provider):
     flags += ["--listen", "0.0.0.0", "--aws-names", "--gateway-port", port]
     cluster.up = lambda: plain_up(*flags)
     yield from serve(cluster)
-
-
-def free_port() -> int:
-    import socket
-
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 @pytest.fixture(scope="module")

@@ -19,6 +19,7 @@ import urllib.parse
 
 from harness import clients, settings
 from harness.cluster import wait_until
+from harness.daemons import free_port
 
 # In a folder of its own and without its dependencies, because it pins another botocore than tests/requirements.txt.
 # A newer version must still read the state that the `services` fixture in tests/compat/data holds.
@@ -70,8 +71,7 @@ class Emulator:
         self.failures: dict[tuple[str, str, str], str] = {}
         # Accounts and Regions whose VPC endpoints are in the state `failed`.
         self.failed_endpoints: set[tuple[str, str]] = set()
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.port = free.getsockname()[1]
+        self.port = free_port()
         env = environment(home, self.port)
         self.process = subprocess.Popen([sys.executable, "-m", "ministack"], env=env, cwd=home)
         self.proxy = Proxy(("127.0.0.1", 0), Handler)

@@ -4,7 +4,6 @@ what `meridian local add-region` does not do: two Regions of one name, of which 
 import json
 import pathlib
 import shutil
-import socket
 import subprocess
 import urllib.error
 import urllib.request
@@ -12,6 +11,7 @@ import urllib.request
 from harness import settings
 from harness.clients import kms
 from harness.cluster import Cluster, CommandFailed, meridian, wait_until
+from harness.daemons import free_port
 
 CONFIGURATION = """
 deployment = "{deployment}"
@@ -40,9 +40,7 @@ account = "000000000000"
 
 
 def free_address() -> str:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{probe.getsockname()[1]}"
+    return f"127.0.0.1:{free_port()}"
 
 
 class Guest:

@@ -5,7 +5,6 @@ import json
 import os
 import pathlib
 import shutil
-import socket
 import subprocess
 from collections.abc import Iterator
 from typing import Any
@@ -17,6 +16,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from harness import settings
 from harness.cluster import wait_until
+from harness.daemons import free_port
 
 KEY, SECRET = "AKIAWEED", "secret-of-weed"
 
@@ -40,8 +40,7 @@ def serve(folder: pathlib.Path, configuration: dict | None = None) -> Iterator[t
     identity = {"name": "test", "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Admin"]}
     (folder / "s3.json").write_text(json.dumps({"identities": [identity], **(configuration or {})}))
     names = [f"{part}.port{kind}" for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")]
-    with contextlib.ExitStack() as held:
-        ports = {name: held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for name in names}
+    ports = {name: free_port() for name in names}
     flags = [f"-{name}={port}" for name, port in ports.items()]
     flags += ["-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", "-dir=."]
     flags += ["-master.telemetry=false", "-master.volumeSizeLimitMB=64", "-volume.max=100"]

@@ -18,6 +18,7 @@ from botocore.exceptions import ClientError
 
 from harness import clients, emulator, settings
 from harness.cluster import Cluster, wait_until
+from harness.daemons import free_port
 from harness.fixtures import serve
 
 HOME, FAR = "us-east-1", "eu-west-1"
@@ -178,11 +179,6 @@ def start(name: str, home: pathlib.Path) -> Iterator[Cloud]:
         for cluster in serve(Cluster(home / "data", regions=(HOME, FAR), nodes=1), "--services", process.url):
             wait_until(process.is_listening, f"{name} listens", timeout_s=180)
             yield Cloud(cluster, process)
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return free.getsockname()[1]
 
 
 def unique() -> str:

@@ -5,7 +5,7 @@ import datetime
 
 import pytest
 
-from harness import aws_cli, canary, raw
+from harness import aws_cli, canary, daemons, raw
 
 
 def test_a_script_that_hangs_fails_its_test(tmp_path):
@@ -52,3 +52,9 @@ def test_the_signature_covers_body_and_secret():
 
     assert signature({}) == signature({})
     assert len({signature({}), signature({"Limit": 1}), signature({}, "other")}) == 3
+
+
+def test_a_port_is_given_out_once_although_nothing_listens_on_it(monkeypatch):
+    monkeypatch.setattr(daemons, "PORTS", [daemons.free_port()])
+    with pytest.raises(AssertionError, match="no port"):
+        daemons.free_port()

@@ -19,7 +19,8 @@ from compat.stored.content import MESSAGE, Content
 from compat.stored.deployment import HOME, REPLICA
 from harness import emulator, identities
 from harness.cluster import wait_until
-from harness.services import ACCOUNT, OTHER_ACCOUNT, allow, free_port, policy, sse
+from harness.daemons import free_port
+from harness.services import ACCOUNT, OTHER_ACCOUNT, allow, policy, sse
 
 ITEM = {"id": {"S": "1"}}
 
