@@ -50,6 +50,8 @@ def summary(results: dict[str, StepResult], seconds: float, repeat: str, level: 
     if INSTALLED.exists() and (packages := INSTALLED.read_text().split()):
         lines.append(f"\nInstalled with apt-get: {' '.join(packages)}")
     lines += skipped(results)
+    for name, result in results.items():
+        lines += grouped(f"Failed in {name}:", result.failures)
     lines.append("")
     if level == Level.DEFAULT:
         lines.append("The lints, the chaos tests and the other process tests run with `./tests/run --slow`.")
@@ -69,9 +71,13 @@ def skipped(results: dict[str, StepResult]) -> list[str]:
     for result in results.values():
         for skip in result.skipped:
             by_reason.setdefault(skip.reason, []).append(skip.test)
-    lines = ["\nSkipped, and so not checked:"] if by_reason else []
-    for reason, tests in by_reason.items():
-        lines += [f"  {reason}", *(f"    {test}" for test in tests[:MAX_NAMED_TESTS])]
+    return grouped("Skipped, and so not checked:", by_reason)
+
+
+def grouped(title: str, groups: dict[str, list[str]]) -> list[str]:
+    lines = [f"\n{title}"] if groups else []
+    for group, tests in groups.items():
+        lines += [f"  {group}", *(f"    {test}" for test in tests[:MAX_NAMED_TESTS])]
         if len(tests) > MAX_NAMED_TESTS:
             lines.append(f"    and {len(tests) - MAX_NAMED_TESTS} more")
     return lines

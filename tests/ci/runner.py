@@ -10,6 +10,7 @@ import shlex
 import signal
 import subprocess
 import sys
+import textwrap
 import threading
 import time
 import xml.etree.ElementTree
@@ -20,6 +21,7 @@ from ci.steps import LOGS, REAPER, ROOT, WORKERS, Step
 PYTEST_SELECTED_NOTHING = 5
 # How long an interrupted pytest may take to stop its clusters.
 SHUTDOWN_S = 120
+MAX_MESSAGE = 300
 
 
 @dataclasses.dataclass
@@ -30,6 +32,8 @@ class StepResult:
     passed: int = 0
     failed: int = 0
     skipped: list[skips.Skip] = dataclasses.field(default_factory=list)
+    # By test module: each failed test with the start of its message.
+    failures: dict[str, list[str]] = dataclasses.field(default_factory=dict)
 
     def fail(self, why: object) -> None:
         self.verdict, self.failed = f"FAILED ({why})", max(self.failed, 1)
@@ -167,6 +171,11 @@ def count_pytest(result: StepResult, junit: pathlib.Path) -> None:
         )
         result.passed += tests - errors - failures - skipped
         result.failed += errors + failures
+        for case in suite.iter("testcase"):
+            for failure in [*case.iter("failure"), *case.iter("error")]:
+                module = case.get("classname", "").partition(".Test")[0]
+                message = textwrap.shorten(failure.get("message", ""), MAX_MESSAGE)
+                result.failures.setdefault(module, []).append(f"{case.get('name')}: {message}")
 
 
 def count_cargo(result: StepResult, printed: str, code: int) -> None:

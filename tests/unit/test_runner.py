@@ -35,6 +35,13 @@ def test_a_failed_step_stops_only_those_that_need_it(tmp_path):
     assert report.summary(results, 0, "", Level.DEFAULT).endswith("\n1 passed, 2 failed, 0 skipped")
 
 
+def test_the_summary_names_a_failure_beside_many_of_another_file(tmp_path):
+    cases = [("many", number) for number in range(40)] + [("single", "test_it")]
+    xml = "".join(f'<testcase classname="{a}" name="{b}"><failure message="why"/></testcase>' for a, b in cases)
+    step = Step("a", "", ["sh", "-c", f"echo '<testsuite>{xml}</testsuite>' > {tmp_path}/a.xml; false"])
+    assert "and 37 more\n  single\n    test_it: why" in report.summary(run_steps(tmp_path, step), 0, "", Level.DEFAULT)
+
+
 def test_a_step_waits_for_an_earlier_one_without_needing_it(tmp_path):
     first = Step("a", "", ["sh", "-c", f"sleep 0.5; touch {tmp_path}/ended; false"])
     second = Step("b", "", ["test", "-e", f"{tmp_path}/ended"]).after("a", "not-selected")
