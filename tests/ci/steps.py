@@ -92,9 +92,10 @@ def suite(name: str, level: Level, *words: str) -> Step:
     return step
 
 
-def shipped(name: str, *files: str) -> Step:
+def shipped(name: str, *files: str, level: Level = Level.SLOW) -> Step:
     """Tests the build of the README's first command, which has no features for tests."""
-    step = suite(name, Level.SLOW, *files, "-m", "not full").at(SLOWER)
+    markers = "" if level == Level.FULL else "not full"
+    step = suite(name, level, *files, "-m", markers).at(level | Level.FULL)
     step.needs = ("build-quick", "python")
     step.environment["MERIDIAN_BINARY"] = str(ROOT / "target" / "quick" / "meridian")
     return step
@@ -123,6 +124,7 @@ EXAMPLE = "--manifest-path examples/rust-envelope/Cargo.toml --target-dir target
 DRILLS = e2e("drill", "drill_application", "drill_definitions", "failover_example")
 DRILL_STEPS = ("e2e-drill", "e2e-drills")
 FIRST_COMMAND = e2e("first_command")
+MANY_REGIONS = e2e("many_regions")
 # It compiles what the Rust example compiles, and would wait for it.
 README = e2e("readme")
 # These mostly wait for a fault to settle, so they run beside other steps.
@@ -157,7 +159,7 @@ PARTS = {
     "chaos-fallible-operator": ["chaos/test_fallible_operator.py", "-n4"],
     "chaos-soak": ["chaos/test_soak.py", "-s"],
 }
-OUTSIDE_PARTS = without([word for words in PARTS.values() for word in words] + FIRST_COMMAND)
+OUTSIDE_PARTS = without([word for words in PARTS.values() for word in words] + FIRST_COMMAND + MANY_REGIONS)
 
 # The steps of a lane run one after another, and the lanes side by side.
 LANES = [
@@ -192,6 +194,7 @@ LANES = [
         suite("e2e-readme", Level.SLOW, *README),
         shipped("shipped-drill", *FIRST_COMMAND).after("cargo-tests"),
         shipped("shipped-api", *e2e("operations", "first_deployment")),
+        shipped("shipped-regions", *MANY_REGIONS, "-s", level=Level.FULL),
         suite("e2e-full", Level.FULL, "tests/unit", "tests/e2e", *OUTSIDE_PARTS, *WORKERS),
         suite("chaos-full", Level.FULL, "chaos", *OUTSIDE_PARTS),
         *(suite(name, Level.FULL, *words) for name, words in PARTS.items()),

@@ -4,17 +4,18 @@
 
 use kms_ops::{
     AuditFacts, Call, Decision, Elsewhere, Env, Error, KeyRing, Pending, RespondError, Response,
-    Settings, Weight,
+    Settings, Wait, Weight,
     iam::{self, IamCall, IamDecision, IamError},
     key_stores::KeyStoreError,
 };
-use kms_state::{Outcome, Proposal, State};
+use kms_state::{Outcome, Proposal, Refusal, State};
 use kms_transport::{KeyQuery, async_trait};
-use kms_types::KeyId;
+use kms_types::KeyArn;
 use std::{error::Error as StdError, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
+    change_queue::{ChangeKind, ChangeQueues, WaitError},
     entropy::OsEntropy,
     group::{Committed, Group, ProposeError},
     heavy::{GivenUp, HeavyPool},
@@ -23,15 +24,13 @@ use crate::{
 };
 
 /// How often a call is authorized again because the key changed between its view and its entry
-/// (invariant B2).
+/// (invariant B2). In a queue, a deadline limits that instead.
 const ATTEMPTS: usize = 16;
+/// A local change queues only after this many refusals, since most conflicts pass at once.
+const REFUSALS_BEFORE_QUEUE: usize = 2;
 /// How long a shared change waits for a majority of Regions before the caller is told that the
 /// outcome is unknown.
 const REGIONS_DEADLINE: Duration = Duration::from_secs(8);
-/// How long and how often a shared change waits for an earlier one of its key. Some changes, such
-/// as a replication, continue with further records after their response.
-const EARLIER_CHANGE_TIMEOUT: Duration = Duration::from_secs(1);
-const EARLIER_CHANGE_WAITS: usize = 3;
 
 /// What a caller hears from a node that takes no part in its Region; why is in the node's log and
 /// status.
@@ -81,6 +80,7 @@ pub struct Decider {
     /// What the configuration allows.
     pub settings: Arc<Settings>,
     heavy: HeavyPool,
+    queues: ChangeQueues,
     /// None in a simulation.
     key_stores: Option<Arc<dyn KeyStoreGate>>,
 }
@@ -89,6 +89,7 @@ impl Decider {
     /// Creates a decider without custom key stores.
     pub fn new(group: Group, keyring: Arc<RegionKeyRing>, settings: Arc<Settings>) -> Self {
         Self {
+            queues: ChangeQueues::new(group.watch_applied()),
             group,
             keyring,
             settings,
@@ -113,55 +114,96 @@ impl Decider {
         admitted: State,
         facts: &mut AuditFacts,
         trace: &mut RequestTrace,
+        audit: Option<&mut (dyn ChangeRecorder<AuditFacts> + '_)>,
+    ) -> Result<Response, Error> {
+        match self.evaluate(call, admitted, facts).await {
+            Ok(Decision::Answer(response)) => Ok(response),
+            // Boxed: most calls change nothing, and would carry room for it.
+            first => Box::pin(self.change(call, first, facts, trace, audit)).await,
+        }
+    }
+
+    /// Carries out a decision, and decides again after each wait or conflict.
+    async fn change(
+        &self,
+        call: &Call,
+        mut decision: Result<Decision, Error>,
+        facts: &mut AuditFacts,
+        trace: &mut RequestTrace,
         mut audit: Option<&mut (dyn ChangeRecorder<AuditFacts> + '_)>,
     ) -> Result<Response, Error> {
-        let mut admitted = Some(admitted);
-        let mut waits = 0..EARLIER_CHANGE_WAITS;
-        for _ in 0..ATTEMPTS {
-            // The audit record is of the attempt that counted.
-            *facts = AuditFacts::default();
-            // The view of the signature serves the first attempt only: a refusal says that it is
-            // outdated.
-            let decision = match self.prepare(call, admitted.take(), facts).await {
-                Err(Error::KeyStore(KeyStoreError::WouldBlock { store, backend })) => {
-                    Box::pin(self.prepare_waiting(call, (&store, &backend), facts)).await
-                }
-                decision => decision,
-            };
-            if let Err(Error::DependencyTimeout { arn, version: None }) = &decision
-                && waits.next().is_some()
-                && Box::pin(self.await_earlier_change(arn.key)).await
-            {
-                continue;
-            }
-            match decision? {
-                Decision::Answer(response) => return Ok(response),
-                Decision::Propose(pending) => {
-                    // Boxed: most calls change nothing, and would carry room for it.
+        let shared = shared_key(&decision);
+        let gave_up = |error| match (error, &shared) {
+            (WaitError::Stalled, Some(arn)) => Error::DependencyTimeout {
+                arn: arn.clone(),
+                version: None,
+            },
+            _ => Error::TooManyChanges,
+        };
+        let join = |key, kind| self.queues.join(key, kind).map_err(gave_up);
+        let ticket = shared.as_ref().map(|arn| join(arn.key, ChangeKind::Shared));
+        let mut ticket = ticket.transpose()?;
+        let mut view = None;
+        let mut refusals = 0;
+        while refusals < ATTEMPTS {
+            match (decision, &mut ticket) {
+                (Ok(Decision::Answer(response)), _) => return Ok(response),
+                (Ok(Decision::Propose(_)), Some(ticket)) if !ticket.has_turn() => {}
+                (Ok(Decision::Propose(pending)), _) => {
                     let change = self.carry_out(*pending, facts, trace, audit.as_deref_mut());
-                    match Box::pin(change).await {
+                    let refusal = match change.await {
                         Ok(response) => return Ok(response),
                         Err(RespondError::Failed(error)) => return Err(error),
-                        Err(RespondError::Retry(refusal)) => {
-                            tracing::debug!(%refusal, "re-evaluating the request");
-                            if let Some(audit) = &mut audit {
-                                audit.before_retry();
-                            }
+                        Err(RespondError::Retry(refusal)) => refusal,
+                    };
+                    tracing::debug!(%refusal, "re-evaluating the request");
+                    if let Some(audit) = &mut audit {
+                        audit.before_retry();
+                    }
+                    match refusal {
+                        Refusal::Stale(_) | Refusal::Outstanding(_) if ticket.is_some() => {}
+                        Refusal::Stale(key) if refusals >= REFUSALS_BEFORE_QUEUE => {
+                            ticket = Some(join(key, ChangeKind::Local)?);
                         }
+                        _ => refusals += 1,
                     }
                 }
+                (Err(Error::DependencyTimeout { version: None, .. }), Some(ticket)) => {
+                    if let Some(view) = &view {
+                        ticket.wait_beyond(view).await.map_err(gave_up)?;
+                    }
+                }
+                (Err(error), _) => return Err(error),
             }
+            if let Some(ticket) = &mut ticket {
+                ticket.wait_for_turn().await.map_err(gave_up)?;
+            }
+            let view = view.insert(self.view().await?).clone();
+            decision = self.evaluate(call, view, facts).await;
         }
         Err(Error::Internal(
             "the key kept changing while the request was evaluated; retry",
         ))
     }
 
-    /// Returns `true` once no change of `key` waits for the other Regions.
-    async fn await_earlier_change(&self, key: KeyId) -> bool {
-        let is_free = |state: &State| state.register(&key).is_some_and(|it| !it.has_outstanding());
-        let freed = self.group.wait_until(is_free, EARLIER_CHANGE_TIMEOUT);
-        freed.await.is_ok()
+    async fn evaluate(
+        &self,
+        call: &Call,
+        view: State,
+        facts: &mut AuditFacts,
+    ) -> Result<Decision, Error> {
+        // The audit record is of the attempt that counted.
+        *facts = AuditFacts::default();
+        let decision = match call.request.weight() {
+            Weight::Light => prepare(call, &view, &*self.keyring, &self.settings, facts),
+            Weight::Heavy => Box::pin(self.prepare_heavy(call, facts)).await,
+        };
+        match decision {
+            Err(Error::KeyStore(KeyStoreError::WouldBlock { store, backend })) => {
+                Box::pin(self.prepare_waiting(call, (&store, &backend), facts)).await
+            }
+            decision => decision,
+        }
     }
 
     /// Decides one call of IAM or STS.
@@ -220,25 +262,8 @@ impl Decider {
         Ok(state)
     }
 
-    /// Decides on the view that the call was admitted in, or on a new one. What computes for long
-    /// does so in the pool, on a view that is taken once it has a place there: waiting does not age
+    /// Decides in the pool, on a view that is taken once it has a place there: waiting does not age
     /// it.
-    async fn prepare(
-        &self,
-        call: &Call,
-        admitted: Option<State>,
-        facts: &mut AuditFacts,
-    ) -> Result<Decision, Error> {
-        if call.request.weight() == Weight::Light {
-            let view = match admitted {
-                Some(view) => view,
-                None => self.view().await?,
-            };
-            return prepare(call, &view, &*self.keyring, &self.settings, facts);
-        }
-        Box::pin(self.prepare_heavy(call, facts)).await
-    }
-
     async fn prepare_heavy(&self, call: &Call, facts: &mut AuditFacts) -> Result<Decision, Error> {
         let given_up = |GivenUp| Error::Internal("the computation was aborted; retry");
         let place = self.heavy.place().await.map_err(given_up)?;
@@ -359,6 +384,18 @@ impl Decider {
             )
         })?;
         pending.respond(&after.state, committed.outcome)
+    }
+}
+
+/// Returns the key if the call changes its shared properties.
+fn shared_key(decision: &Result<Decision, Error>) -> Option<KeyArn> {
+    match decision {
+        Err(Error::DependencyTimeout { arn, .. }) => Some(arn.clone()),
+        Ok(Decision::Propose(pending)) => match &pending.wait {
+            Wait::Committed { arn, .. } => Some(arn.clone()),
+            Wait::Applied => None,
+        },
+        _ => None,
     }
 }
 

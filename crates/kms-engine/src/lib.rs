@@ -5,6 +5,7 @@
 //! the simulation supply storage, network and clock.
 
 pub mod bootstrap;
+mod change_queue;
 pub mod clock;
 mod config;
 pub mod decide;

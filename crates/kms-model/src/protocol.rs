@@ -304,7 +304,7 @@ impl Protocol {
             .place(&sent.to)
             .filter(|place| world.is_accepted(*place, &self.scenario))?;
         let hurries = match sent.message {
-            Message::Hint { .. } => !self.is_deaf(&sent.to),
+            Message::DigestHint { .. } => !self.is_deaf(&sent.to),
             Message::Offer(_) => {
                 let granted = book.step(world.sites[place], &Step::Receive(sent.fingerprint));
                 granted
@@ -312,7 +312,7 @@ impl Protocol {
                     .iter()
                     .any(|answer| matches!(answer.message, Message::Material(_)))
             }
-            Message::Pull { .. } => {
+            Message::DigestPull { .. } => {
                 let pulled = book.step(world.sites[place], &Step::Receive(sent.fingerprint));
                 let quiet = |answer: &Arc<SentMessage>| {
                     self.place(&answer.to)
@@ -362,7 +362,12 @@ impl Protocol {
         let accepted = self
             .place(&sent.to)
             .is_some_and(|place| world.is_accepted(place, &self.scenario));
-        let deaf = matches!(sent.message, Message::Hint { .. }) && self.is_deaf(&sent.to);
+        let is_unasked = match &sent.message {
+            // A tombstone is also sent in response to a request.
+            Message::Learn { records } => records.iter().all(|record| !record.is_destroyed()),
+            other => matches!(other, Message::DigestHint { .. }),
+        };
+        let deaf = is_unasked && self.is_deaf(&sent.to);
         // A message that is under way already stays one: `Repeat` delivers it twice.
         if accepted
             && !deaf
@@ -381,7 +386,7 @@ impl Protocol {
             let sent = book.message(*fingerprint);
             let answer = matches!(
                 sent.message,
-                Message::Hint { .. }
+                Message::DigestHint { .. }
                     | Message::Records { .. }
                     | Message::Learn { .. }
                     | Message::Accepted { .. }

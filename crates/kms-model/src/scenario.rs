@@ -30,7 +30,7 @@ pub struct Scenario {
     /// Whether the others talk to a restored Region although it is of another incarnation than they
     /// know.
     pub restored_are_accepted: bool,
-    /// Regions that no hint reaches: they learn by pulling, when time passes.
+    /// Regions that no hint or push reaches: they learn by pulling, when time passes.
     pub deaf: &'static [&'static str],
     /// Regions for whose leader time may pass.
     pub waiting: &'static [&'static str],

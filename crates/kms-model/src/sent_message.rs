@@ -86,14 +86,16 @@ impl fmt::Display for SentMessage {
                 let verdict = if a.accepted { "yes" } else { "no" };
                 write!(f, " {} {verdict}", version(&a.version))
             }),
-            Message::Pull { cursor, acks } => {
+            Message::Pull { cursor, acks } | Message::DigestPull { cursor, acks, .. } => {
                 write!(f, " after {cursor}")?;
                 acks.iter().try_for_each(|ack| {
                     let held: Vec<u8> = ack.materials.iter().map(names::number).collect();
                     write!(f, ", holds {held:?} under {}", version(&ack.version))
                 })
             }
-            Message::Hint { sequence } => write!(f, " {sequence}"),
+            Message::Hint { sequence } | Message::DigestHint { sequence, .. } => {
+                write!(f, " {sequence}")
+            }
             Message::Offer(offer) => offer.wants.iter().try_for_each(|w| {
                 write!(
                     f,

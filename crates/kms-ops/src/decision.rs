@@ -10,8 +10,8 @@ pub(crate) use context::DecisionContext;
 
 use kms_state::{CredentialRef, Key, Outcome, Proposal, Refusal, State};
 use kms_types::{
-    GrantId, KeyArn, KeyId, KeyState, MaterialId, NodeId, Operation, Principal, RecordVersion,
-    RequestId, ServicePrincipal,
+    GrantId, KeyArn, KeyState, MaterialId, NodeId, Operation, Principal, RecordVersion, RequestId,
+    ServicePrincipal,
 };
 use std::{net::IpAddr, sync::Arc};
 
@@ -146,7 +146,7 @@ pub enum Wait {
     /// Once the key's committed record is at this version or a higher one.
     Committed {
         /// The key.
-        key: KeyId,
+        arn: KeyArn,
         /// The version.
         version: RecordVersion,
     },
@@ -157,8 +157,8 @@ impl Wait {
     pub fn is_over(&self, view: &State) -> bool {
         match self {
             Self::Applied => true,
-            Self::Committed { key, version } => {
-                let committed = view.register(key).and_then(|r| r.committed.as_deref());
+            Self::Committed { arn, version } => {
+                let committed = view.committed(&arn.key);
                 // A record of a higher epoch ends the wait as well: whether it has the change,
                 // `respond` finds out.
                 committed.is_some_and(|record| record.version >= *version)

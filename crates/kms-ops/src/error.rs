@@ -334,6 +334,11 @@ pub enum Error {
         /// The version of the record that was proposed.
         version: Option<RecordVersion>,
     },
+    /// ThrottlingException: too many other changes of the key came first. Nothing was changed.
+    #[error(
+        "Too many changes of this key are waiting, and nothing was changed. Retry the request."
+    )]
+    TooManyChanges,
     /// ServiceUnavailableException (503) with this message: the node, or its Region, does not
     /// serve; another may.
     #[error("{0}")]

@@ -8,8 +8,8 @@ use std::fmt::{self, Write};
 use std::sync::Arc;
 
 use crate::{
-    Alarm, Config, DirectoryResult, KeyResult, Message, Output, pending::Pending,
-    requests::Requests,
+    Alarm, Config, DirectoryResult, KeyResult, Message, Output, digest::DigestTree,
+    pending::Pending, requests::Requests,
 };
 
 #[derive(Debug, Clone)]
@@ -18,6 +18,8 @@ pub(crate) struct Context {
     pub(crate) config: Config,
     pub(crate) now: Timestamp,
     pub(crate) state: State,
+    /// Of the committed records in `state`.
+    pub(crate) digests: DigestTree,
     /// Every other voter.
     pub(crate) peers: BTreeMap<Region, Peer>,
     /// The generation of the directory that votes are counted in.
@@ -46,6 +48,7 @@ impl Context {
             config,
             now,
             state: State::new(),
+            digests: DigestTree::default(),
             peers: BTreeMap::new(),
             generation: 0,
             quiet_until: now,
@@ -212,7 +215,7 @@ impl Context {
     /// What the next outputs depend on ([`crate::Machine::write_memory`]).
     pub(crate) fn write_memory(&self, out: &mut dyn Write) -> fmt::Result {
         let pending: Vec<&Pending> = self.pending.values().collect();
-        write!(out, "{:?}{pending:?}", self.quiet_until)?;
+        write!(out, "{:?}{pending:?}{:?}", self.quiet_until, self.digests)?;
         write!(out, "{:?}{}{:?}", self.requests, self.generation, self.out)
     }
 }

@@ -35,7 +35,8 @@ impl Hints {
 /// Tells everybody how far the committed records have come.
 pub(crate) fn hint_records(cx: &mut Context) {
     let sequence = cx.state.register_sequence();
+    let digest = cx.digests.current();
     for to in cx.others() {
-        cx.send(&to, Message::Hint { sequence });
+        cx.send(&to, Message::DigestHint { sequence, digest });
     }
 }

@@ -3,12 +3,12 @@
 
 use kms_state::{Command, ControlRecord};
 use kms_types::{KeyId, RecordVersion, Region};
-use std::collections::{BTreeMap, BTreeSet};
-
-use crate::{
-    Message, context::Context, hints::hint_records, message::batches, pending::Pending,
-    rounds::Rounds,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
 };
+
+use crate::{Message, context::Context, message::batches, pending::Pending, rounds::Rounds};
 
 /// Most records that wait for the own log before pulling pauses.
 const MOST_LEARNED: usize = 1024;
@@ -91,13 +91,16 @@ impl Learning {
     }
 }
 
-/// The primary tells everybody at once; who misses it is told again a little later.
-pub(crate) fn hint(cx: &mut Context, changed: &[KeyId]) {
-    if changed
+/// Rule 10: the primary pushes its newly committed records. The next hint repairs a loss.
+pub(crate) fn push(cx: &mut Context, changed: &[KeyId]) {
+    let own = changed
         .iter()
-        .any(|key| cx.committed_as_primary(key).is_some())
-    {
-        hint_records(cx);
+        .filter_map(|key| cx.committed_as_primary(key));
+    for records in batches(own.map(Arc::unwrap_or_clone)) {
+        for to in cx.others() {
+            let records = records.clone();
+            cx.send(&to, Message::Learn { records });
+        }
     }
 }
 

@@ -28,6 +28,7 @@ mod context;
 mod cursor;
 mod delete;
 pub mod deployment_orders;
+mod digest;
 mod directory;
 mod displaced;
 mod evict;
@@ -63,6 +64,7 @@ mod voter;
 mod watch;
 
 pub use config::Config;
+pub use digest::RecordsDigest;
 pub use holdings::Holdings;
 pub use iam::IdentityStatus;
 pub use input::{EvictScope, Force, Input, Losses, PromoteScope};

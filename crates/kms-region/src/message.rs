@@ -5,20 +5,22 @@
 use kms_crypto::{Commitment, Envelope, ReceiverPublic};
 use kms_state::{
     AcceptAnswer, ControlRecord, DecodeError, Directory, DirectoryAnswer, IdentityCopy,
-    IdentityEntry, MaterialInfo, Position, PromiseAnswer, ProposedDirectory, Register, decode,
-    encode,
+    IdentityEntry, Level, MaterialInfo, Position, PromiseAnswer, ProposedDirectory, Register,
+    State, decode, encode,
 };
 use kms_types::{Epoch, KeyId, KeyState, MaterialId, RecordVersion, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 use crate::{
-    Holdings,
+    Holdings, RecordsDigest,
     stop::{StopPoll, StopReply},
 };
 
 /// Most items in one message.
 pub const MAX_ITEMS: usize = 256;
+/// A cursor beyond every log.
+pub(crate) const END_OF_LOG: u64 = u64::MAX - 1;
 /// A batch is closed once it has this many encoded bytes.
 const BATCH_BYTES: usize = 1 << 20;
 
@@ -64,7 +66,7 @@ pub enum Message {
         /// Committed records.
         records: Vec<ControlRecord>,
     },
-    /// Committed records that the receiver seems to have missed.
+    /// Records that the sender has just committed, or that the receiver seems to have missed.
     Learn {
         /// Committed records.
         records: Vec<ControlRecord>,
@@ -197,6 +199,24 @@ pub enum Message {
         /// Why the caller is denied, as a code of `kms_ops::successor`.
         denial: Option<u32>,
     },
+    /// A [`Message::Hint`] that needs no pull if the receiver has the same records. Needs feature
+    /// level 7 on both sides.
+    DigestHint {
+        /// The sender's newest position.
+        sequence: u64,
+        /// Of the sender's records at that position.
+        digest: RecordsDigest,
+    },
+    /// A [`Message::Pull`] whose response leaves out what the sender has from elsewhere. Needs
+    /// feature level 7 on both sides.
+    DigestPull {
+        /// The receiver's log index that the sender has read up to.
+        cursor: u64,
+        /// For keys whose primary is the receiver.
+        acks: Vec<Ack>,
+        /// Of the sender's records.
+        digest: RecordsDigest,
+    },
 }
 
 /// What a member has durably installed for one key, under one committed record. It counts for that
@@ -297,6 +317,23 @@ impl Message {
         }
     }
 
+    /// Removes the digest unless both Regions have the feature level for it (rule 10). `peer` is
+    /// `None` until that Region has been heard.
+    pub fn for_levels(self, own: Level, peer: Option<Level>) -> Self {
+        let has_digests = |level| level >= Level::RECORD_DIGESTS;
+        match self {
+            _ if has_digests(own) && peer.is_some_and(has_digests) => self,
+            Self::DigestHint { sequence, .. } => Self::Hint { sequence },
+            // The response has no records, and shows the peer's level.
+            Self::DigestPull { acks, .. } if has_digests(own) && peer.is_none() => Self::Pull {
+                cursor: END_OF_LOG,
+                acks,
+            },
+            Self::DigestPull { cursor, acks, .. } => Self::Pull { cursor, acks },
+            _ => self,
+        }
+    }
+
     /// The bytes that travel inside the signed envelope.
     pub fn encode(&self) -> Vec<u8> {
         encode(self)
@@ -319,10 +356,10 @@ impl Message {
             Self::Promise { .. } => "promise",
             Self::Accept { .. } => "accept",
             Self::Accepted { .. } => "accepted",
-            Self::Pull { .. } => "pull",
+            Self::Pull { .. } | Self::DigestPull { .. } => "pull",
             Self::Records { .. } => "records",
             Self::Learn { .. } => "learn",
-            Self::Hint { .. } => "hint",
+            Self::Hint { .. } | Self::DigestHint { .. } => "hint",
             Self::Offer(_) => "offer",
             Self::Material(_) => "material",
             Self::Leave { .. } => "leave",
@@ -374,8 +411,8 @@ impl Message {
                 records.len()
             }
             Self::Accepted { answers } => answers.len(),
-            Self::Pull { acks, .. } => acks.len(),
-            Self::Hint { .. } => 0,
+            Self::Pull { acks, .. } | Self::DigestPull { acks, .. } => acks.len(),
+            Self::Hint { .. } | Self::DigestHint { .. } => 0,
             Self::Offer(offer) => offer.wants.len(),
             Self::Material(delivery) => delivery.materials.len(),
             Self::Leave { keys } => keys.len(),
@@ -405,15 +442,31 @@ impl Message {
 
 /// Cuts items into batches that a message or a log entry may hold.
 pub(crate) fn batches<T: Serialize>(items: impl IntoIterator<Item = T>) -> Vec<Vec<T>> {
+    batches_by(items, |item| encode(item).len())
+}
+
+/// Like [`batches`], for a message that carries the committed record of each item's key as proof.
+pub(crate) fn batches_with_bases<T: Serialize>(
+    state: &State,
+    items: impl IntoIterator<Item = T>,
+    key: fn(&T) -> KeyId,
+) -> Vec<Vec<T>> {
+    batches_by(items, |item| {
+        encode(&(item, state.committed(&key(item)))).len()
+    })
+}
+
+fn batches_by<T>(items: impl IntoIterator<Item = T>, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let mut batches: Vec<Vec<T>> = Vec::new();
     let mut bytes = BATCH_BYTES;
     for item in items {
-        bytes += encode(&item).len();
+        let size = size(&item);
+        bytes += size;
         match batches.last_mut() {
             Some(batch) if bytes < BATCH_BYTES && batch.len() < MAX_ITEMS => batch.push(item),
             // An item that is too large for any batch gets its own.
             _ => {
-                bytes = encode(&item).len();
+                bytes = size;
                 batches.push(vec![item]);
             }
         }

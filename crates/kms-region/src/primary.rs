@@ -119,7 +119,7 @@ impl Primary {
             return Some(evict::next_record(cx, record, &region));
         }
         delete::next_record(cx, record)
-            .or_else(|| replicate::next_record(cx, &self.acks, record))
+            .or_else(|| replicate::next_record(cx, &self.acks, watched, record))
             .or_else(|| rotate::next_record(cx, &self.acks, watched, record))
     }
 

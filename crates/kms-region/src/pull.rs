@@ -3,16 +3,18 @@
 
 use kms_state::ControlRecord;
 use kms_types::{Incarnation, KeyId, Region, Timestamp};
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{self, Write};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::{self, Write},
+};
 
 use crate::{
-    Ack, Alarm, MAX_ITEMS, Message,
+    Ack, Alarm, MAX_ITEMS, Message, RecordsDigest,
     acks::acks_for,
     context::{Context, Peer},
     cursor::Cursor,
     learn::Learning,
-    message::batches,
+    message::{END_OF_LOG, batches},
     watch::{Turn, Watched},
 };
 
@@ -152,7 +154,15 @@ impl Pulls {
             }
             for acks in due {
                 let cursor = pull.cursor;
-                cx.send(region, Message::Pull { cursor, acks });
+                let digest = cx.digests.current();
+                cx.send(
+                    region,
+                    Message::DigestPull {
+                        cursor,
+                        acks,
+                        digest,
+                    },
+                );
             }
         }
     }
@@ -186,6 +196,10 @@ impl Pulls {
         };
         pull.sequence = sequence;
         pull.answered_at = cx.now;
+        if since == END_OF_LOG && sequence > pull.cursor {
+            // That pull only asked for the peer's feature level.
+            pull.next_at = cx.now;
+        }
         // A repeated or late answer teaches its records and moves nothing.
         if since == pull.cursor && cursor > since {
             pull.cursor = cursor;
@@ -204,12 +218,21 @@ impl Pulls {
     }
 
     /// A peer says how far its committed records have come.
-    pub(crate) fn on_hint(&mut self, cx: &Context, from: &Region, sequence: u64) {
+    pub(crate) fn on_hint(
+        &mut self,
+        cx: &Context,
+        from: &Region,
+        sequence: u64,
+        digest: Option<RecordsDigest>,
+    ) {
         let Some(pull) = self.0.get_mut(from) else {
             return;
         };
+        pull.sequence = pull.sequence.max(sequence);
+        if digest.and_then(|it| cx.digests.sequence_of(it)).is_some() {
+            pull.cursor = pull.cursor.max(sequence);
+        }
         if sequence > pull.cursor {
-            pull.sequence = pull.sequence.max(sequence);
             pull.next_at = cx.now;
         } else if cx.now.millis_since(pull.answered_at) >= cx.config.alarm_ms / 4 {
             // Only an answer shows that the peer hears this Region, and does not refuse it.
@@ -249,10 +272,11 @@ pub(crate) fn quiet_until(cx: &Context, next_at: Timestamp) -> Timestamp {
     }
 }
 
-/// Answers a pull with what is committed here after the cursor.
-pub(crate) fn answer(cx: &mut Context, from: &Region, cursor: u64) {
+/// Answers a pull with what is committed here after the cursor, and after the asker's digest.
+pub(crate) fn answer(cx: &mut Context, from: &Region, cursor: u64, digest: Option<RecordsDigest>) {
     let sequence = cx.state.register_sequence();
-    let (reached, records) = records_after(cx, cursor);
+    let known = digest.and_then(|it| cx.digests.sequence_of(it));
+    let (reached, records) = records_after(cx, cursor.max(known.unwrap_or(0)));
     let message = Message::Records {
         since: cursor,
         cursor: reached,

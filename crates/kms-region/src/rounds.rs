@@ -7,7 +7,9 @@ use kms_types::{Epoch, KeyId, Region};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::{KeyResult, Message, ballot::Acceptances, context::Context, message::batches};
+use crate::{
+    KeyResult, Message, ballot::Acceptances, context::Context, message::batches_with_bases,
+};
 
 /// One round for each outstanding record of this Region.
 #[derive(Debug, Clone, Default)]
@@ -73,7 +75,8 @@ impl Rounds {
             }
         }
         for (to, records) in batch {
-            for records in batches(records.iter().map(|record| (**record).clone())) {
+            let records = records.iter().map(|record| (**record).clone());
+            for records in batches_with_bases(&cx.state, records, |record| record.key) {
                 cx.send(&to, Message::Accept { records });
             }
         }

@@ -50,6 +50,8 @@ impl Level {
     pub const ANCESTRY: Self = Self(7);
     /// A Region remembers exposed secrets and intended evictions.
     pub const NOTICES: Self = Self(7);
+    /// Hints and pulls between Regions carry a digest of the committed records.
+    pub const RECORD_DIGESTS: Self = Self(7);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.

@@ -10,7 +10,12 @@ use std::collections::BTreeMap;
 
 use crate::{
     Automatic, Directory, KeyPolicy, MaterialInfo, MaterialStatus, Requested, Rotation, Rules,
+    encode,
 };
+
+/// The size up to which a record takes further joining members. A message between Regions has four
+/// times as much, for two records of a key and their proofs.
+const MAX_JOINING_BYTES: usize = 1 << 20;
 
 /// The shared properties of one multi-Region key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,6 +120,9 @@ pub enum RecordError {
         /// The Region.
         region: Region,
     },
+    /// The record has no room until joining members are admitted.
+    #[error("too many replicas of key `{0}` are being created")]
+    TooLarge(KeyId),
     /// The Region is not an active member.
     #[error("key `{key}` has no active member in `{region}`")]
     NotActiveMember {
@@ -209,6 +217,11 @@ impl ControlRecord {
             .map(|(region, _)| region)
     }
 
+    /// The Regions that still install the materials.
+    pub fn joining_members(&self) -> impl Iterator<Item = &Region> {
+        self.members.keys().filter(|it| !self.is_active_member(it))
+    }
+
     /// True when `region` is an active member.
     pub fn is_active_member(&self, region: &Region) -> bool {
         matches!(self.members.get(region), Some(Membership::Active))
@@ -245,10 +258,7 @@ impl ControlRecord {
     pub fn awaits_installation(&self) -> bool {
         self.staged().is_some()
             || self.pending_import().is_some()
-            || self
-                .members
-                .values()
-                .any(|m| matches!(m, Membership::Joining(_)))
+            || self.joining_members().next().is_some()
     }
 
     /// The materials that a member must hold: all but aborted ones.
@@ -337,17 +347,31 @@ impl ControlRecord {
 
     /// Rule 5: the next record with `region` joining.
     pub fn replicate(&self, region: Region, seed: ReplicaSeed) -> Result<Self, RecordError> {
+        self.replicate_all([(region, seed)])
+    }
+
+    /// Like [`Self::replicate`], for several Regions in one record.
+    pub fn replicate_all(
+        &self,
+        replicas: impl IntoIterator<Item = (Region, ReplicaSeed)>,
+    ) -> Result<Self, RecordError> {
         let mut next = self.next_version()?;
-        if self.is_member(&region) {
-            return Err(RecordError::MemberExists {
-                key: self.key,
-                region,
-            });
+        for (region, seed) in replicas {
+            if next.is_member(&region) {
+                return Err(RecordError::MemberExists {
+                    key: self.key,
+                    region,
+                });
+            }
+            // This is the call that takes a former member in again.
+            next.removed.remove(&region);
+            next.members
+                .insert(region, Membership::Joining(Box::new(seed)));
         }
-        // This is the call that takes a former member in again.
-        next.removed.remove(&region);
-        next.members
-            .insert(region, Membership::Joining(Box::new(seed)));
+        // A single seed is bounded by the size of a request.
+        if next.joining_members().count() > 1 && encode(&next).len() > MAX_JOINING_BYTES {
+            return Err(RecordError::TooLarge(self.key));
+        }
         Ok(next)
     }
 
@@ -355,16 +379,23 @@ impl ControlRecord {
     /// every material that Regions send each other; a pending imported material is awaited in it
     /// from now on.
     pub fn admit(&self, region: &Region) -> Result<Self, RecordError> {
+        self.admit_all(&[region])
+    }
+
+    /// Like [`Self::admit`], for several Regions in one record.
+    pub fn admit_all(&self, regions: &[&Region]) -> Result<Self, RecordError> {
         let mut next = self.next_version()?;
         next.await_import_again();
-        let member = next
-            .members
-            .get_mut(region)
-            .filter(|m| matches!(m, Membership::Joining(_)));
-        *member.ok_or_else(|| RecordError::NotJoining {
-            key: self.key,
-            region: region.clone(),
-        })? = Membership::Active;
+        for &region in regions {
+            let member = next
+                .members
+                .get_mut(region)
+                .filter(|m| matches!(m, Membership::Joining(_)));
+            *member.ok_or_else(|| RecordError::NotJoining {
+                key: self.key,
+                region: region.clone(),
+            })? = Membership::Active;
+        }
         Ok(next)
     }
 

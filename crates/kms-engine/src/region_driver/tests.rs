@@ -2,5 +2,6 @@
 
 mod deployment;
 mod envelopes;
+mod queued_changes;
 mod regions;
 mod signed_messages;

@@ -190,6 +190,11 @@ impl From<&Error> for ApiError {
                      whether it takes effect is not known yet."
                 ),
             ),
+            Error::TooManyChanges => Self {
+                status: 400,
+                code: "ThrottlingException",
+                message: Some(error.to_string().into()),
+            },
             // Not KMSInternalException, which tells a client to repeat the call at the same place.
             Error::Unavailable(text) => Self {
                 status: 503,

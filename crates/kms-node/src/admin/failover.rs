@@ -104,7 +104,7 @@ impl Admin {
             let node = self.group.node();
             let proposal = self
                 .access_keys
-                .with_env(|env| kms_ops::identity_admission(state, env, node, region));
+                .with_env(|env| kms_ops::identity_admission(state, env, node, &[region]));
             match proposal {
                 Some(proposal) => self.change(proposal.command).await?,
                 None => self.group.until_entry_after(applied.index).await,

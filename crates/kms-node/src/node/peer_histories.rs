@@ -143,13 +143,17 @@ impl PeerHistories {
             let pause = lock(&self.digests).1;
             sleep(INTERVAL.max(pause)).await;
             let state = self.group.applied().state.clone();
+            let known = lock(&self.digests).0.clone();
+            if known.is_empty() {
+                digested = State::new();
+            }
             let earlier = std::mem::replace(&mut digested, state.clone());
             if state.is_excluded() {
                 lock(&self.digests).0.clear();
             } else if !shared_digests::is_unchanged(&earlier, &state) {
                 let computed = blocking(move || {
                     let began = Instant::now();
-                    let digests = shared_digests::compute(&state);
+                    let digests = shared_digests::update(known, &earlier, &state);
                     (digests, INTERVAL.max(began.elapsed() * DIGEST_PAUSE_FACTOR))
                 });
                 let computed = computed.await.unwrap_or_default();

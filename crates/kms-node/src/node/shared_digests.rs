@@ -34,9 +34,9 @@ pub(super) fn is_unchanged(earlier: &State, now: &State) -> bool {
     version(earlier) == version(now)
 }
 
-/// Takes time in proportion to the number of multi-Region keys.
-pub(super) fn compute(state: &State) -> Digests {
-    let mut digests = Digests::new();
+/// Returns the digests of `state`, given those of an `earlier` state. Only the key records that have
+/// changed since then are hashed.
+pub(super) fn update(mut digests: Digests, earlier: &State, state: &State) -> Digests {
     let stops = state.stop_orders_in_force();
     let stops = stops.filter(|order| order.stage != RestrictionStage::Lifted);
     digests.insert(STOPS.into(), of_set(stops.map(|order| order.restriction)));
@@ -45,26 +45,28 @@ pub(super) fn compute(state: &State) -> Digests {
         digests.insert(TRUST.into(), of_set(state.trust_root()));
     }
     let place = state.directory().zip(state.region());
-    if place.is_some_and(|(directory, own)| directory.is_data(own)) {
+    let is_current = digests.contains_key(IDENTITIES)
+        && earlier.identity().position() == state.identity().position();
+    if !is_current && place.is_some_and(|(directory, own)| directory.is_data(own)) {
         let records = state.identity().all().map(|stored| &stored.record);
         digests.insert(IDENTITIES.into(), of_set(records));
     }
     let mut parts = [0; 16];
-    let records = state
-        .registers()
-        .filter_map(|(_, it)| it.committed.as_deref());
+    // XOR takes the earlier record out, and puts the new one in.
+    let changed = state.registers_since(earlier.register_sequence());
+    let records = changed
+        .flat_map(|(_, key)| [earlier.committed(&key), state.committed(&key)])
+        .flatten();
     // A Region that lacks a tombstone has either an earlier record, or nothing of the key.
     for record in records.filter(|record| !record.is_destroyed()) {
         let [first, ..] = *record.key.bytes();
         if let Some(part) = parts.get_mut(usize::from(first >> 4)) {
-            *part ^= of_set([record]);
+            *part ^= of_set([&**record]);
         }
     }
-    digests.extend(
-        (0..)
-            .zip(parts)
-            .map(|(n, part): (u8, _)| (format!("{RECORDS}/{n}"), part)),
-    );
+    for (n, part) in parts.into_iter().enumerate() {
+        *digests.entry(format!("{RECORDS}/{n}")).or_default() ^= part;
+    }
     digests
 }
 

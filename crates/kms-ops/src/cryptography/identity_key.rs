@@ -5,8 +5,7 @@
 
 use kms_crypto::{DomainKey, Header, SigningKey};
 use kms_state::{
-    Command, ControlRecord, CreateKey, Origin, Proposal, ReplicaSeed, Requested, State,
-    iam::identity_key_id,
+    Command, CreateKey, Origin, Proposal, ReplicaSeed, Requested, State, iam::identity_key_id,
 };
 use kms_types::{
     AccountId, DeploymentId, EncryptionContext, Entropy, KeyOrigin, KeySpec, KeyUsage, NodeId,
@@ -85,23 +84,26 @@ impl KeyRing for OneKey {
     }
 }
 
-/// The next data Region that the identity key is to be replicated to, as a proposal; none when
-/// every one is a member, when this Region is not the home, or while an earlier step is under way.
+/// Proposes to replicate the identity key to all data Regions that lack it. One that an operator
+/// evicted stays out for as long as it has the history that it had then (ADR 0013).
 pub fn identity_replication(view: &State, env: &mut Env<'_>, node: NodeId) -> Option<Proposal> {
     let record = view.identity_record()?;
-    if record.active_members().count() < record.members.len() {
-        return None;
-    }
-    identity_admission(view, env, node, missing_region(view, record)?)
+    let directory = view.directory()?;
+    let missing = directory.voters.keys().filter(|region| {
+        directory.is_data(region)
+            && !record.is_member(region)
+            && view.evicted_from_identity().all(|it| it.0 != *region)
+    });
+    identity_admission(view, env, node, &missing.collect::<Vec<_>>())
 }
 
-/// Proposes to replicate the identity key to a Region, even an evicted one. Returns `None` outside
-/// the identity home, and while another record is outstanding.
+/// Proposes to replicate the identity key to Regions, even evicted ones. Returns `None` without
+/// any, outside the identity home, and while another record is outstanding.
 pub fn identity_admission(
     view: &State,
     env: &mut Env<'_>,
     node: NodeId,
-    missing: &Region,
+    missing: &[&Region],
 ) -> Option<Proposal> {
     let region = view.region()?;
     let (home, _) = view.identity_home()?;
@@ -110,7 +112,7 @@ pub fn identity_admission(
     let base = register
         .committed
         .as_deref()
-        .filter(|_| home == region && !register.has_outstanding())?;
+        .filter(|_| home == region && !register.has_outstanding() && !missing.is_empty())?;
 
     let seed = ReplicaSeed {
         policy: key_policy::default_policy(AccountId::SYSTEM).into(),
@@ -124,7 +126,8 @@ pub fn identity_admission(
             request: RequestId::from_random(env.entropy.array()),
         },
     };
-    let record = base.replicate(missing.clone(), seed).ok()?;
+    let replicas = missing.iter().map(|&region| (region.clone(), seed.clone()));
+    let record = base.replicate_all(replicas).ok()?;
     let command = Command::ProposeRecord {
         record: Box::new(record),
         base: base.version.clone(),
@@ -136,17 +139,6 @@ pub fn identity_admission(
         origin: Origin::Service { node },
         expect: None,
         command,
-    })
-}
-
-/// A data Region that is no member. One that an operator evicted stays out for as long as it has
-/// the history that it had then: ADR 0013.
-fn missing_region<'a>(view: &'a State, record: &ControlRecord) -> Option<&'a Region> {
-    let directory = view.directory()?;
-    directory.voters.keys().find(|region| {
-        directory.is_data(region)
-            && !record.is_member(region)
-            && view.evicted_from_identity().all(|it| it.0 != *region)
     })
 }
 

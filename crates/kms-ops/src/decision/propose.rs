@@ -164,7 +164,7 @@ impl Agreed {
         // The entry only writes the record into this Region's register. It has no effect before a
         // majority of the Regions has accepted it (rule 1).
         let wait = Wait::Committed {
-            key,
+            arn: arn.clone(),
             version: version.clone(),
         };
         let respond: Respond = Box::new(move |view, outcome| match outcome {

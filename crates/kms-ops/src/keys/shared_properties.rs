@@ -62,8 +62,7 @@ pub(crate) fn refused(error: RecordError, arn: &KeyArn) -> Error {
             arn: arn.clone(),
             region,
         },
-        // A rotation ends when every member has the material: until then the other Regions are
-        // waited for.
+        // A rotation ends, and a full record gets room, when other Regions have the material.
         _ => Error::DependencyTimeout {
             arn: arn.clone(),
             version: None,

@@ -6,18 +6,21 @@ use kms_types::Region;
 
 use super::Machine;
 use crate::{
-    Message, delete, directory::announce, install, learn, pending::Pending, pull, survey, voter,
+    Ack, Message, RecordsDigest, delete, directory::announce, hints::hint_records, install, learn,
+    pending::Pending, pull, survey, voter,
 };
 
 impl Machine {
     /// The Region's state has moved on.
     pub(super) fn observe(&mut self, state: State) {
+        let is_first = !self.cx.state.is_bootstrapped();
         self.cx.state = state;
         if self.cx.follow_directory() {
             self.count_votes_anew();
         }
         let cx = &mut self.cx;
         let changed = self.learning.changed(cx);
+        cx.digests.update(&cx.state, &changed);
         for key in &changed {
             self.watched.follow(cx, *key, &mut self.primary.acks);
             self.primary.removals.look_at(cx, key);
@@ -25,7 +28,15 @@ impl Machine {
             self.deletions.look_at(cx, *key);
         }
         self.learning.forget_known(cx);
-        learn::hint(cx, &changed);
+        if !is_first {
+            learn::push(cx, &changed);
+        } else if changed
+            .iter()
+            .any(|key| cx.committed_as_primary(key).is_some())
+        {
+            // A new leader does not know which records its predecessor has pushed.
+            hint_records(cx);
+        }
     }
 
     /// What was said to this Region under another directory counts nothing any more (rule 12): a
@@ -65,14 +76,12 @@ impl Machine {
                 self.rounds.on_accepted(cx, &from, &answers);
                 self.unfinished.on_accepted(cx, &answers);
             }
-            Message::Pull { cursor, acks } => {
-                for ack in &acks {
-                    self.primary.displaced.take(cx, ack);
-                    self.primary.acks.take(cx, &from, ack);
-                    self.watched.touch(ack.key);
-                }
-                pull::answer(cx, &from, cursor);
-            }
+            Message::Pull { cursor, acks } => self.on_pull(&from, cursor, &acks, None),
+            Message::DigestPull {
+                cursor,
+                acks,
+                digest,
+            } => self.on_pull(&from, cursor, &acks, Some(digest)),
             Message::Records {
                 since,
                 cursor,
@@ -83,7 +92,10 @@ impl Machine {
                 self.pulls.on_records(cx, &from, since, cursor, sequence);
             }
             Message::Learn { records } => self.learning.learn(cx, records),
-            Message::Hint { sequence } => self.pulls.on_hint(cx, &from, sequence),
+            Message::Hint { sequence } => self.pulls.on_hint(cx, &from, sequence, None),
+            Message::DigestHint { sequence, digest } => {
+                self.pulls.on_hint(cx, &from, sequence, Some(digest));
+            }
             Message::Offer(offer) => install::on_offer(cx, from, offer),
             Message::Material(delivery) => install::on_material(cx, from, delivery),
             Message::Leave { keys } => {
@@ -131,6 +143,16 @@ impl Machine {
                     .on_unfinished(cx, &mut self.promotions, &from, epochs);
             }
         }
+    }
+
+    fn on_pull(&mut self, from: &Region, cursor: u64, acks: &[Ack], digest: Option<RecordsDigest>) {
+        let cx = &mut self.cx;
+        for ack in acks {
+            self.primary.displaced.take(cx, ack);
+            self.primary.acks.take(cx, from, ack);
+            self.watched.touch(ack.key);
+        }
+        pull::answer(cx, from, cursor, digest);
     }
 
     /// What became of a proposal; `None` when that is unknown. Whatever was asked is asked again by

@@ -12,7 +12,7 @@ use super::{
     endorse::{Digest, digest, genuine},
     proven::{is_agreed_on, is_first_of_its_maker, is_forced_by},
 };
-use crate::{Message, Order};
+use crate::{Ack, Message, Order};
 
 /// A message that is being judged.
 struct Claim<'a> {
@@ -217,18 +217,32 @@ impl Claim<'_> {
                 epochs.retain(|(key, epoch)| is_plausible(self.state, key, epoch));
                 Message::Unfinished { epochs }
             }
-            Message::Pull { cursor, mut acks } => {
-                for ack in &mut acks {
-                    // Rule 9: only an unsafe promotion displaces anything.
-                    let committed = self.state.committed(&ack.key);
-                    if committed.is_none_or(|committed| committed.unsafe_promotions == 0) {
-                        ack.displaced.clear();
-                    }
-                }
-                Message::Pull { cursor, acks }
-            }
+            Message::Pull { cursor, acks } => Message::Pull {
+                cursor,
+                acks: self.acks(acks),
+            },
+            Message::DigestPull {
+                cursor,
+                acks,
+                digest,
+            } => Message::DigestPull {
+                cursor,
+                acks: self.acks(acks),
+                digest,
+            },
             other => other,
         }
+    }
+
+    /// Rule 9: only an unsafe promotion displaces anything.
+    fn acks(&self, mut acks: Vec<Ack>) -> Vec<Ack> {
+        for ack in &mut acks {
+            let committed = self.state.committed(&ack.key);
+            if committed.is_none_or(|committed| committed.unsafe_promotions == 0) {
+                ack.displaced.clear();
+            }
+        }
+        acks
     }
 
     /// The signatures under a value that are genuine, with what was known before.

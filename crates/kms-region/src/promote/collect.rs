@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::{Promotion, Promotions};
 use crate::{
     Force, KeyResult, Message, ballot::Promises, context::Context, learn::Learning,
-    message::batches,
+    message::batches_with_bases,
 };
 
 /// What follows from the answers so far.
@@ -68,7 +68,7 @@ impl Promotions {
             }
         }
         for (to, epochs) in batch {
-            for epochs in batches(epochs) {
+            for epochs in batches_with_bases(&cx.state, epochs, |(key, _)| *key) {
                 cx.send(&to, Message::Prepare { epochs });
             }
         }

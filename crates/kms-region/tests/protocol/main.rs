@@ -17,6 +17,7 @@ mod imports;
 mod many_keys;
 mod renewal;
 mod rules;
+mod spreading;
 mod stranded;
 mod unfinished;
 mod unheld;

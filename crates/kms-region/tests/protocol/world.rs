@@ -89,6 +89,14 @@ pub(super) struct World {
     pub(super) chain: BTreeMap<RecordVersion, ControlRecord>,
     /// Messages delivered so far, by name.
     pub(super) delivered: BTreeMap<&'static str, usize>,
+    /// Committed records that were delivered, by push or pull.
+    pub(super) committed_copies: usize,
+    /// This Region's proposals never reach its log.
+    pub(super) stalled_log: Option<Region>,
+    /// This Region exchanges the messages of feature level 6.
+    pub(super) earlier_level: Option<Region>,
+    /// Which leader has heard which peer, and so knows its feature level.
+    heard: BTreeSet<(Region, Region)>,
     /// Messages whose sender was refused.
     pub(super) refused: usize,
     pub(super) directory_reports: BTreeMap<u64, DirectoryResult>,
@@ -124,6 +132,10 @@ impl World {
             alarms: Vec::new(),
             chain: BTreeMap::new(),
             delivered: BTreeMap::new(),
+            committed_copies: 0,
+            stalled_log: None,
+            earlier_level: None,
+            heard: BTreeSet::new(),
             refused: 0,
             directory_reports: BTreeMap::new(),
             corrupt: None,
@@ -308,6 +320,7 @@ impl World {
     /// The Region gets another leader, which knows the state only (failure case 12).
     pub(super) fn restart(&mut self, name: &str) {
         let machine = Machine::new(region(name), self.now, Config::default());
+        self.heard.retain(|(leader, _)| *leader != region(name));
         self.site(name).machine = Some(machine);
         self.input(&region(name), None);
     }
@@ -398,13 +411,19 @@ impl World {
             return;
         }
         *self.delivered.entry(message.name()).or_default() += 1;
+        if matches!(message, Message::Learn { .. } | Message::Records { .. }) {
+            self.committed_copies += message.records().len();
+        }
         let sender = Sender {
             region: &from,
             incarnation,
             generation,
         };
         let input = match check_sender(&self.sites[&to].state, sender, &message) {
-            Ok(()) => Input::Message { from, message },
+            Ok(()) => {
+                self.heard.insert((to.clone(), from.clone()));
+                Input::Message { from, message }
+            }
             Err(SenderRefused::WrongGeneration { .. } | SenderRefused::Removed { .. }) => {
                 self.refused += 1;
                 Input::OtherDirectory {
@@ -742,11 +761,20 @@ struct Driver<'a> {
 
 impl CarryOut for Driver<'_> {
     fn send(&mut self, to: Region, message: Message) {
+        let level = |of: &Region| match self.world.earlier_level.as_ref() == Some(of) {
+            true => kms_state::Level::from(6),
+            false => kms_state::Level::NEWEST,
+        };
+        let is_heard = self.world.heard.contains(&(self.at.clone(), to.clone()));
+        let message = message.for_levels(level(self.at), is_heard.then(|| level(&to)));
         let message = Message::decode(&message.encode()).unwrap();
         self.world.post(self.at, to, message);
     }
 
     fn propose(&mut self, tag: u64, command: Command) -> Option<Input> {
+        if self.world.stalled_log.as_ref() == Some(self.at) {
+            return None;
+        }
         let outcome = self.world.apply(self.at, command);
         Some(Input::Outcome { tag, outcome })
     }

@@ -65,6 +65,7 @@ impl CarryOut for Session {
             _ => Duration::ZERO,
         };
         let view = self.view();
+        let message = message.for_levels(view.state.level(), self.levels.get(&to).copied());
         let signing = self.signing.of(&view.state);
         let attached = self.notary.attach(&view.state, &signing, &message);
         if wait.is_zero() {

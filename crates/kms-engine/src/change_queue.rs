@@ -1,0 +1,164 @@
+//! Lets the changes of one key wait in order (rule 2), where they would otherwise race.
+
+use kms_raft::Applied;
+use kms_state::State;
+use kms_types::{KeyId, RecordVersion};
+use std::{
+    collections::BTreeMap,
+    pin::pin,
+    sync::{Arc, Mutex, PoisonError, Weak},
+    time::Duration,
+};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
+    time::{Instant, sleep, sleep_until},
+};
+
+/// The most calls for one key on one node, including the one whose turn it is.
+const MAX_CALLS: usize = 64;
+/// A key makes no progress if none of its records is committed for this long.
+const STALL: Duration = Duration::from_secs(3);
+/// Together with the wait for the call's own record, this stays below a gateway's 20 seconds.
+const MAX_WAIT: Duration = Duration::from_secs(11);
+
+/// Why a call gave up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WaitError {
+    /// The key makes no progress.
+    Stalled,
+    /// Too many other calls came first.
+    Crowded,
+}
+
+/// Each kind has its own queue, so that DisableKey never waits for other Regions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ChangeKind {
+    /// Needs the key's one outstanding record.
+    Shared,
+    /// Needs only that the key stays as it was authorized (B2).
+    Local,
+}
+
+/// One fair semaphore for each key that is being changed.
+pub(crate) struct ChangeQueues {
+    applied: watch::Receiver<Arc<Applied>>,
+    queues: Mutex<BTreeMap<(KeyId, ChangeKind), Weak<Queue>>>,
+}
+
+/// Each ticket holds one reference, so their count is the length of the queue.
+struct Queue {
+    turn: Arc<Semaphore>,
+}
+
+/// A call's place in a queue, which it leaves when this is dropped.
+pub(crate) struct Ticket {
+    key: KeyId,
+    kind: ChangeKind,
+    queue: Arc<Queue>,
+    turn: Option<OwnedSemaphorePermit>,
+    applied: watch::Receiver<Arc<Applied>>,
+    deadline: Instant,
+}
+
+impl ChangeQueues {
+    pub(crate) fn new(applied: watch::Receiver<Arc<Applied>>) -> Self {
+        let queues = Mutex::default();
+        Self { applied, queues }
+    }
+
+    /// The ticket has the turn at once if no other call has it.
+    pub(crate) fn join(&self, key: KeyId, kind: ChangeKind) -> Result<Ticket, WaitError> {
+        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        queues.retain(|_, queue| queue.strong_count() > 0);
+        let queue = queues
+            .get(&(key, kind))
+            .and_then(Weak::upgrade)
+            .unwrap_or_else(|| {
+                let turn = Arc::new(Semaphore::new(1));
+                Arc::new(Queue { turn })
+            });
+        if Arc::strong_count(&queue) > MAX_CALLS {
+            return Err(WaitError::Crowded);
+        }
+        queues.insert((key, kind), Arc::downgrade(&queue));
+        Ok(Ticket {
+            key,
+            kind,
+            turn: queue.turn.clone().try_acquire_owned().ok(),
+            queue,
+            applied: self.applied.clone(),
+            deadline: Instant::now() + MAX_WAIT,
+        })
+    }
+}
+
+impl Ticket {
+    pub(crate) fn has_turn(&self) -> bool {
+        self.turn.is_some()
+    }
+
+    /// Waits for the turn. A shared change also waits until no record is outstanding, because other
+    /// nodes and the protocol itself propose records.
+    pub(crate) async fn wait_for_turn(&mut self) -> Result<(), WaitError> {
+        let held = self.turn.take();
+        let turn = async {
+            let turn = match held {
+                Some(turn) => Some(turn),
+                None => self.queue.turn.clone().acquire_owned().await.ok(),
+            };
+            if self.kind == ChangeKind::Shared {
+                self.until(|state| !self.has_outstanding(state)).await;
+            }
+            turn
+        };
+        self.turn = self.while_progressing(turn).await?;
+        Ok(())
+    }
+
+    /// Waits for the next record, if the committed one in `view` does not allow the change yet.
+    pub(crate) async fn wait_beyond(&mut self, view: &State) -> Result<(), WaitError> {
+        if !self.has_outstanding(view) {
+            // It waits for a member, which need not hold up the calls behind it.
+            self.turn = None;
+            self.while_progressing(self.next_commit(self.version(view)))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn while_progressing<T>(&self, work: impl Future<Output = T>) -> Result<T, WaitError> {
+        let mut work = pin!(work);
+        loop {
+            let version = self.version(&self.applied.borrow().state);
+            tokio::select! {
+                biased;
+                () = sleep_until(self.deadline) => return Err(WaitError::Crowded),
+                done = &mut work => return Ok(done),
+                () = self.next_commit(version) => {}
+                () = sleep(STALL), if self.kind == ChangeKind::Shared => return Err(WaitError::Stalled),
+            }
+        }
+    }
+
+    async fn next_commit(&self, known: Option<RecordVersion>) {
+        self.until(|state| self.version(state) > known).await;
+    }
+
+    async fn until(&self, holds: impl Fn(&State) -> bool) {
+        let mut applied = self.applied.clone();
+        if applied.wait_for(|it| holds(&it.state)).await.is_err() {
+            // The node is stopping, so the key makes no more progress.
+            std::future::pending::<()>().await;
+        }
+    }
+
+    fn version(&self, state: &State) -> Option<RecordVersion> {
+        state.committed(&self.key).map(|it| it.version.clone())
+    }
+
+    fn has_outstanding(&self, state: &State) -> bool {
+        state
+            .register(&self.key)
+            .is_some_and(|it| it.has_outstanding())
+    }
+}
