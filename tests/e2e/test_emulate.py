@@ -1,6 +1,7 @@
 """`meridian local emulate`, with a second network namespace in the place of its container."""
 
 import contextlib
+import json
 import os
 import signal
 import socket
@@ -55,6 +56,11 @@ class Container:
 def ministack(tmp_path):
     """Comes before `container`, whose network does not reach a package index."""
     return services.emulator_command("ministack", tmp_path)
+
+
+@pytest.fixture
+def moto(tmp_path):
+    return services.emulator_command("moto", tmp_path)
 
 
 @pytest.fixture
@@ -145,3 +151,63 @@ def test_a_seed_outlasts_the_reset_of_an_emulator_whose_end_is_unhealthy(minista
         assert container.is_healthy()
         os.kill(int((tmp_path / "pid").read_text()), signal.SIGKILL)
         wait_until(lambda: not container.is_healthy(), "the health check fails")
+
+
+@pytest.mark.full
+def test_the_emulators_hosts_and_access_keys_keep_their_meaning(moto, container):
+    with container.run("--drop-in-remote", MERIDIAN_EMULATOR=moto, KMS_REGION=services.HOME):
+        container.wait_for("Ready.")
+        dummy = Caller(container.url(4566), "dummy")
+        dummy("s3").create_bucket(Bucket="site")
+        dummy("s3").put_object(Bucket="site", Key="health", Body=b"the application's", ACL="public-read")
+        assert container.get(4566, "/health", Host="site.localhost") == (200, "the application's")
+        assert container.get(4566, "/ready", Host="shop.example")[0] != 200
+        for host, path in [("kms", "/health"), ("kms.localhost", "/health"), ("a.elb.example", "/_localstack/health")]:
+            status, body = container.get(4566, path, Host=host)
+            assert status == 200 and '"edition": "meridian"' in body
+        form = f"Action=AssumeRoleWithWebIdentity&Version=2011-06-15&RoleArn=arn:aws:iam::{'0' * 12}:role/r"
+        headers = {"Host": "a.elb.example", "Content-Type": "application/x-www-form-urlencoded"}
+        form += "&RoleSessionName=ann&WebIdentityToken=invalid"
+        assert (
+            b"InvalidIdentityToken"
+            in urllib3.PoolManager().request("POST", container.url(4566), form, headers=headers).data
+        )
+
+        resources = {
+            "User": {"Type": "AWS::IAM::User", "Properties": {"UserName": "ann"}},
+            "Key": {"Type": "AWS::IAM::AccessKey", "Properties": {"UserName": {"Ref": "User"}}},
+        }
+        dummy("cloudformation").create_stack(StackName="users", TemplateBody=json.dumps({"Resources": resources}))
+        key = dummy("iam").list_access_keys(UserName="ann")["AccessKeyMetadata"][0]["AccessKeyId"]
+        ann = Caller(container.url(8080), key)
+        assert ann("sts").get_caller_identity()["Arn"].endswith(":user/ann")
+        dummy("iam").delete_access_key(UserName="ann", AccessKeyId=key)
+        with fails("UnrecognizedClientException"):
+            ann("kms").list_keys()
+        made_up = Caller(container.url(8080), "AKIA" + "X" * 16)
+        assert made_up("sts").get_caller_identity()["Arn"] == "arn:aws:iam::111122223333:root"
+
+
+def test_a_drop_in_is_healthy_only_with_all_keys_of_its_seed(binary, tmp_path):
+    (tmp_path / "seed.toml").write_text("".join(f'[[key]]\naliases = ["alias/{it}"]\n' for it in range(50)))
+    flags = [
+        "--drop-in",
+        "--regions",
+        services.HOME,
+        "--gateway-port",
+        4566,
+        "--seed",
+        "seed.toml",
+        "--data-dir",
+        "data",
+    ]
+    url = "http://127.0.0.1:4566"
+
+    def is_healthy():
+        with contextlib.suppress(urllib3.exceptions.NewConnectionError):
+            return urllib3.PoolManager().request("GET", f"{url}/health", retries=False).status == 200
+
+    kms = Caller(url, "dummy")("kms")
+    with network.isolated(tmp_path), daemons.running(tmp_path / "log", binary, "local", "up", *flags):
+        wait_until(is_healthy, "the health route reports success")
+        assert len(kms.list_keys()["Keys"]) == 50

@@ -3,6 +3,7 @@
 use kms_client::{AwsEnvironment, CallError, Client, Credentials, Endpoint, service::KMS};
 use kms_types::{KeyArn, Region};
 use meridian_local::credentials::SECRET_ACCESS_KEY;
+use meridian_services::fixing_tags::FIXING_TAGS;
 use serde_json::{Value, json};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -14,7 +15,6 @@ use crate::{
 };
 
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
-const FIXING_TAGS: [&str; 3] = ["_custom_id_", "_custom_key_material_", "_emulator_id_"];
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Reaches the cluster's gateway without passing the proxy.

@@ -23,7 +23,7 @@ use meridian_local::{
     layout::DataDir,
 };
 use meridian_services::{
-    Body, Front, FrontSettings, Leniency, Placeholders, check_drop_in, full, is_for_emulator,
+    Body, Destination, Front, FrontSettings, Leniency, Placeholders, check_drop_in, full,
 };
 use serde_json::{Value, json};
 use std::{
@@ -183,6 +183,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
 
 impl Shared {
     async fn handle(self: Arc<Self>, request: Request<Incoming>) -> io::Result<Response<Body>> {
+        let (destination, request) = Destination::of(request).await;
         let (mut head, body) = request.into_parts();
         let recording = lock(&self.recording).clone();
         if head.uri.path() == COUNT_PATH {
@@ -191,7 +192,7 @@ impl Shared {
             ))));
         }
         let front = lock(&self.front).clone();
-        if let Some(front) = front.clone().filter(|_| is_for_emulator(&head)) {
+        if let Some(front) = front.clone().filter(|_| destination.is_for_emulator) {
             return services::handle(front, &recording, Request::from_parts(head, body)).await;
         }
         let body = Limited::new(body, MAX_REQUEST_BYTES).collect().await;

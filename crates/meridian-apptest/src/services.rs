@@ -6,7 +6,6 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Request, Response};
-use hyper::body::Incoming;
 use kms_types::Region;
 use meridian_local::{
     call_fault::{self, CallFault, befall},
@@ -87,7 +86,7 @@ impl meridian_services::Cluster for ProxyLink {
 pub(crate) async fn handle(
     front: Arc<Front>,
     recording: &Mutex<Recording>,
-    request: Request<Incoming>,
+    request: Request<Body>,
 ) -> io::Result<Response<Body>> {
     let uri = request.uri().to_string();
     let headers = request.headers().clone();

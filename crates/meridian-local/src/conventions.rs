@@ -7,6 +7,3 @@ mod variables;
 pub(crate) use hooks::{HookRunner, HookStage, find_hooks};
 pub(crate) use status::{EmulatorStatus, plain_response};
 pub(crate) use variables::EmulationPlan;
-
-/// The services that need no emulator.
-const OWN_SERVICES: [&str; 4] = ["cloudtrail", "iam", "kms", "sts"];

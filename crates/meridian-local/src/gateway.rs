@@ -33,7 +33,7 @@ use hyper_util::{
 use kms_admin::node_file::Role;
 use kms_os::slots::{Slot, Slots};
 use kms_types::{Region, limits::MAX_REQUEST_BYTES};
-use meridian_services::{Front, Placeholders, full, is_for_emulator, is_for_resource, service_of};
+use meridian_services::{Destination, Front, HostKind, Placeholders, full};
 use rustix::process::{Resource, getrlimit};
 use std::{
     collections::BTreeMap,
@@ -78,6 +78,8 @@ pub struct Gateway {
     /// Present under `--drop-in`.
     placeholders: Option<Placeholders>,
     trusts_remote: bool,
+    /// The host names of `--name`.
+    names: Vec<String>,
     /// Present if the gateway serves LocalStack's health and init routes.
     pub(crate) status: OnceLock<Arc<EmulatorStatus>>,
     /// Held while `--drop-in` restarts the nodes, so that clients wait instead of failing.
@@ -121,6 +123,7 @@ impl Gateway {
                 .placeholders()
                 .filter(|_| !cluster.serving.emulator.is_run_by_owner),
             trusts_remote: cluster.serving.trusts_remote,
+            names: cluster.serving.names.clone(),
             status: OnceLock::new(),
             restarting: Arc::default(),
         })
@@ -240,13 +243,14 @@ impl Gateway {
         client: Client,
         fixed: Option<Region>,
     ) -> Result<Response<Either<Body, meridian_services::Body>>, Disconnected> {
+        let (destination, request) = Destination::of(request).await;
         let (head, body) = request.into_parts();
-        // A Region's own port passes these on to a node.
+        // A Region's own port passes these on to a node, under whatever name a monitor knows it.
         let is_for_node = fixed.is_some()
             && ["/health", "/ready", "/metrics"].contains(&head.uri.path())
-            && service_of(&head).is_none()
-            && !is_for_resource(&head);
-        if !is_for_node && let Some(response) = self.status_response(&head).await {
+            && destination.service.is_none()
+            && self.host_kind(&head) != HostKind::Resource;
+        if !is_for_node && let Some(response) = self.status_response(&head, &destination).await {
             return Ok(response.map(|body| Either::Right(full(body))));
         }
         if self.services.get().is_some() || self.placeholders.is_some() {
@@ -255,19 +259,31 @@ impl Gateway {
         let front = self
             .services
             .get()
-            .filter(|_| !is_for_node && is_for_emulator(&head));
+            .filter(|_| !is_for_node && destination.is_for_emulator);
         let request = Request::from_parts(head, body);
         Ok(match front {
             Some(front) => Box::pin(self.handle_service(front, request, client))
                 .await?
                 .map(Either::Right),
-            None => self.handle(request, client, fixed).await?.map(Either::Left),
+            None => self
+                .handle(request, &destination, client, fixed)
+                .await?
+                .map(Either::Left),
         })
+    }
+
+    /// Without an emulator there is no application, so every name is the gateway's.
+    fn host_kind(&self, head: &http::request::Parts) -> HostKind {
+        match self.services.get() {
+            Some(_) => HostKind::of(head, &self.names),
+            None => HostKind::Gateway,
+        }
     }
 
     async fn handle(
         &self,
-        request: Request<Incoming>,
+        request: Request<meridian_services::Body>,
+        destination: &Destination,
         client: Client,
         fixed: Option<Region>,
     ) -> Result<Response<Body>, Disconnected> {
@@ -291,7 +307,7 @@ impl Gateway {
         if let Some(refusal) = strangers::refusal(client, &request) {
             return Ok(refuse(&refusal));
         }
-        let request = match drop_in::admit(request, client) {
+        let request = match drop_in::admit(request, destination, client, self.services.get()) {
             Ok(request) => request,
             Err(refusal) => return Ok(refusal.map(|body| Either::Right(body.into()))),
         };

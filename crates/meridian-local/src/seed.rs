@@ -11,6 +11,8 @@ use kms_os::{
     file::{private_dir, read_text_file, replace_private},
 };
 use kms_types::{EncryptionAlgorithm, KeySpec, Region};
+pub use meridian_services::fixing_tags::ID_TAG;
+use meridian_services::fixing_tags::MATERIAL_TAG;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, io, path::Path, time::Duration};
@@ -93,9 +95,17 @@ impl Seed {
 
     /// Puts the keys of a local-kms seed, which cannot name a Region, into the program's own.
     #[must_use]
-    pub fn for_program_in(mut self, region: Option<&Region>) -> Self {
-        for key in self.keys.iter_mut().filter(|_| self.is_local_kms) {
-            key.region = region.cloned();
+    pub fn for_program_in(self, region: Option<&Region>) -> Self {
+        match region.filter(|_| self.is_local_kms) {
+            Some(region) => self.with_default_region(region),
+            None => self,
+        }
+    }
+
+    /// Puts the keys that name no Region into this one.
+    pub(crate) fn with_default_region(mut self, region: &Region) -> Self {
+        for key in &mut self.keys {
+            key.region.get_or_insert_with(|| region.clone());
         }
         self
     }
@@ -289,10 +299,7 @@ impl SeedKey {
     }
 
     fn request(&self) -> Value {
-        let fixed = [
-            ("_custom_id_", &self.id),
-            ("_custom_key_material_", &self.material),
-        ];
+        let fixed = [(ID_TAG, &self.id), (MATERIAL_TAG, &self.material)];
         let fixed = fixed
             .into_iter()
             .filter_map(|(name, value)| Some((name, value.as_ref()?)));

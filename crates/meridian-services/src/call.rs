@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Request, Response, request::Parts};
 use http_body_util::BodyExt;
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Body as _;
 use kms_os::system::now;
 use kms_sigv4_verify::{
     SignatureError,
@@ -28,7 +28,7 @@ use crate::{
     full,
     headers::HeadersExt,
     lock, payload,
-    protocol::{self, FORM_TYPE, JSON_SERVICES, Protocol, closing},
+    protocol::{self, Credential, FORM_TYPE, JSON_SERVICES, Protocol, closing},
     services,
     xml::Element,
 };
@@ -65,11 +65,10 @@ impl Front {
     /// Authenticates a request. The error is the response for the client.
     pub fn accept(
         self: Arc<Self>,
-        request: Request<Incoming>,
+        request: Request<Body>,
         peer: Peer,
     ) -> BoxFuture<'static, Result<Call, Response<Body>>> {
         let (head, body) = request.into_parts();
-        let body = body.map_err(|error| Error::client("IncompleteBody", error.to_string()));
         let mut call = Call {
             context: Context::new(
                 &self,
@@ -83,7 +82,7 @@ impl Front {
             operation: String::new(),
             form: Form::default(),
             body: Bytes::new(),
-            stream: Mutex::new(Some(body.boxed_unsync())),
+            stream: Mutex::new(Some(body)),
         };
         Box::pin(async move {
             match call.prepare().await {
@@ -181,11 +180,11 @@ impl Call {
             .path()
             .starts_with(services::LAMBDA_PATH)
             .then_some("lambda"));
-        match protocol::signing_name(&self.head) {
-            Some(service) if addressed.is_some_and(|it| it != service) => {
+        match Credential::of(&self.head) {
+            Some(credential) if addressed.is_some_and(|it| it != credential.service) => {
                 return Err(SignatureError::Service.into());
             }
-            Some(service) => self.authenticate(service).await?,
+            Some(credential) => self.authenticate(credential).await?,
             None if self.peer.is_near && addressed.is_none() => {}
             None => return Err(SignatureError::MissingToken.into()),
         }
@@ -209,10 +208,10 @@ impl Call {
         services::route(self).await
     }
 
-    async fn authenticate(&mut self, service: String) -> Result<()> {
+    async fn authenticate(&mut self, credential: Credential) -> Result<()> {
         let is_presigned = !self.head.headers.contains_key("authorization");
         let declared = match self.head.headers.text("x-amz-content-sha256") {
-            _ if is_presigned && service == "s3" => payload::UNSIGNED.to_owned(),
+            _ if is_presigned && credential.service == "s3" => payload::UNSIGNED.to_owned(),
             Some(declared) => declared.to_owned(),
             None => {
                 self.buffer().await?;
@@ -222,7 +221,7 @@ impl Call {
         match self
             .context
             .front
-            .placeholder_of(&self.head, self.peer)
+            .placeholder_of(&self.head, Some(&credential), self.peer)
             .await?
         {
             Some(context) => {
@@ -231,7 +230,7 @@ impl Call {
                     ..context
                 }
             }
-            None => self.verify(service, &declared).await?,
+            None => self.verify(credential.service, &declared).await?,
         }
         if is_presigned {
             // The emulator would try to verify the signature, with a secret that it lacks.

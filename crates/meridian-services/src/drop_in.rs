@@ -28,8 +28,8 @@ use crate::{
     error::{Error, Result, ResultExt},
     full,
     headers::HeadersExt,
-    placeholders::{KeyKind, is_from_web_page, sign_again},
-    protocol::{Credential, FORM_TYPE, is_for_resource, new_uuid},
+    placeholders::{KeyKind, credential_words, is_from_web_page, sign_again},
+    protocol::{Credential, FORM_TYPE, new_uuid},
     shared::{access_keys, adoption::Adoption},
     xml::Element,
 };
@@ -88,11 +88,22 @@ impl Front {
     /// Returns whether the emulator responds now.
     pub fn reaches_emulator(&self) -> BoxFuture<'_, bool> {
         Box::pin(async {
-            matches!(
-                timeout(HEALTH_TIMEOUT, default_account(&self.settings.url)).await,
-                Ok(Ok(_))
-            )
+            // This loads none of moto's services. Another emulator's 404 is a response too.
+            let probe = async {
+                self.emulator
+                    .transmit(own_request(Request::get("/moto-api/config"), full(""))?)
+                    .await
+            };
+            let response = timeout(HEALTH_TIMEOUT, probe).await;
+            matches!(response, Ok(Ok(it)) if !it.status().is_server_error())
         })
+    }
+
+    /// Returns whether a request names an access key that has no mark, but is known to have been
+    /// issued. It may have been deleted since.
+    pub fn names_issued_key(&self, head: &Parts) -> bool {
+        credential_words(head)
+            .any(|word| !matches!(self.store.get::<bool>(&format!("{ISSUED}{word}")), Ok(None)))
     }
 
     /// Makes the next reset restore the cluster.
@@ -149,14 +160,15 @@ impl Front {
     pub(crate) async fn placeholder_of(
         self: &Arc<Self>,
         head: &Parts,
+        credential: Option<&Credential>,
         peer: Peer,
     ) -> Result<Option<Context>> {
         let account = head
             .headers
             .text("x-moto-account-id")
             .and_then(|it| it.parse().ok());
-        match Credential::of(head) {
-            Some(credential) => self.placeholder(&credential, account, peer).await,
+        match credential {
+            Some(credential) => self.placeholder(credential, account, peer).await,
             None => Ok(None),
         }
     }
@@ -301,10 +313,9 @@ impl Context {
     }
 }
 
+/// The host does not count, because it does not for moto.
 pub(crate) fn is_reset(call: &Call) -> bool {
-    call.head.method == Method::POST
-        && RESET_PATHS.contains(&call.head.uri.path())
-        && !is_for_resource(&call.head)
+    call.head.method == Method::POST && RESET_PATHS.contains(&call.head.uri.path())
 }
 
 pub(crate) async fn reset(call: &Call) -> Reply {

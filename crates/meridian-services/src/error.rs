@@ -9,6 +9,9 @@ use crate::EmulatorUrl;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
+/// The codes by which IAM says that no entity has a name, or that none can have it.
+const ABSENT: [&str; 2] = ["NoSuchEntity", "ValidationError"];
+
 /// A failed request.
 #[derive(Debug, Clone, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
@@ -119,6 +122,9 @@ pub(crate) trait ResultExt<T> {
     /// Moves a KMS error into the inner result.
     fn split_kms(self) -> Result<Result<T, KmsError>>;
 
+    /// Returns `None` if the cluster's IAM has no such entity. Any other refusal stays an error.
+    fn unless_absent(self) -> Result<Option<T>>;
+
     /// Returns `None` if the emulator responded with a client error, such as "not found".
     fn optional(self) -> Result<Option<T>>;
 }
@@ -132,6 +138,13 @@ impl<T> ResultExt<T> for Result<T> {
         match self {
             Err(Error::Kms(error)) => Ok(Err(error)),
             other => other.map(Ok),
+        }
+    }
+
+    fn unless_absent(self) -> Result<Option<T>> {
+        match self {
+            Err(Error::Kms(error)) if ABSENT.contains(&error.code.as_str()) => Ok(None),
+            other => other.map(Some),
         }
     }
 
@@ -154,6 +167,33 @@ fn rejection_message(rejection: Rejection) -> &'static str {
         Rejection::ExpiredToken => "The security token included in the request is expired.",
         Rejection::NoSigningKey => {
             "This Region cannot verify credentials that predate --services. Create new ones."
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_to_look_does_not_mean_that_an_entity_is_absent() {
+        for (code, is_absent) in [
+            ("NoSuchEntity", true),
+            ("ValidationError", true),
+            ("Throttling", false),
+            ("AccessDenied", false),
+            ("InvalidClientTokenId", false),
+        ] {
+            let error = KmsError {
+                code: code.into(),
+                message: String::new(),
+                request_id: String::new(),
+            };
+            assert_eq!(
+                Err::<(), _>(Error::Kms(error)).unless_absent().is_ok(),
+                is_absent,
+                "{code}"
+            );
         }
     }
 }

@@ -12,10 +12,12 @@
 mod cache;
 mod call;
 mod context;
+mod destination;
 mod drop_in;
 mod emulator;
 mod emulator_url;
 mod error;
+pub mod fixing_tags;
 mod form;
 mod front;
 mod headers;
@@ -33,15 +35,16 @@ mod store;
 mod xml;
 
 pub use call::Call;
+pub use destination::{Destination, HostKind, OWN_SERVICES};
 pub use drop_in::{Peer, default_account};
 pub use emulator_url::EmulatorUrl;
 pub use error::Error;
 pub use front::{Cluster, Front, FrontSettings, ServicesReport, is_signature_check};
 pub use payload::{Body, full};
-pub use placeholders::{Leniency, Placeholders, check_drop_in, is_from_web_page};
-pub use protocol::{
-    error_response, is_for_emulator, is_for_resource, query_error, reject, service_of,
+pub use placeholders::{
+    Leniency, Placeholders, SECOND_ACCESS_KEY, check_drop_in, is_from_web_page,
 };
+pub use protocol::{error_response, query_error, reject};
 pub use replay::Checkpoint;
 pub use services::{ENDPOINT_VARIABLES, MANAGED_KEYS, service_name};
 

@@ -16,8 +16,8 @@ use crate::{
     protocol::{Credential, is_kms, target},
 };
 
-/// The one development credential whose secret is its own id.
-const SECOND_KEY: &str = "second";
+/// Access key id and secret of a second account, for calls between accounts.
+pub const SECOND_ACCESS_KEY: &str = "second";
 
 /// Says what stands in for placeholders.
 #[derive(Clone)]
@@ -67,7 +67,7 @@ impl KeyKind {
             Some(it) if it.starts_with(LOCAL_KEY_MARK) => Self::Issued,
             Some(it) if !it.ends_with("EXAMPLE") => Self::Unmarked,
             _ if id.ends_with(".amazonaws.com")
-                || [SECOND_KEY, "meridian-data-check"].contains(&id) =>
+                || [SECOND_ACCESS_KEY, "meridian-data-check"].contains(&id) =>
             {
                 Self::Named
             }
@@ -90,8 +90,8 @@ impl Placeholders {
         if !head.headers.contains_key("host") {
             head.headers.set("host", "localhost")?;
         }
-        let secret = if credential.id == SECOND_KEY {
-            SECOND_KEY
+        let secret = if credential.id == SECOND_ACCESS_KEY {
+            SECOND_ACCESS_KEY
         } else {
             self.secret
         };
@@ -143,21 +143,25 @@ impl Placeholders {
         })
     }
 
-    /// Looks at every word, so that a signature of another version does not make a user the root.
     fn names_issued_key(&self, head: &Parts) -> bool {
-        let headers = head.headers.get_all("authorization").into_iter();
-        let mut texts = headers
-            .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
-            .chain(head.uri.query().map(percent::decode_lossy));
-        let is_issued = |word: &str| match KeyKind::of(word) {
+        credential_words(head).any(|word| match KeyKind::of(&word) {
             KeyKind::Unmarked => !self.are_issued_keys_marked,
             kind => kind == KeyKind::Issued,
-        };
-        texts.any(|text| {
-            text.split(|c: char| !c.is_ascii_alphanumeric())
-                .any(is_issued)
         })
     }
+}
+
+/// Returns every word that may be an issued access key, so that a signature of another version does
+/// not make a user the root.
+pub(crate) fn credential_words(head: &Parts) -> impl Iterator<Item = String> {
+    let headers = head.headers.get_all("authorization").into_iter();
+    let texts = headers
+        .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+        .chain(head.uri.query().map(percent::decode_lossy));
+    texts.flat_map(|text| {
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric());
+        Vec::from_iter(words.filter(|it| !it.is_empty()).map(str::to_owned))
+    })
 }
 
 /// Returns whether a browser has sent the request.
@@ -241,6 +245,18 @@ mod tests {
 
     fn kms() -> http::request::Builder {
         Request::post("/").header("x-amz-target", "TrentService.ListKeys")
+    }
+
+    #[test]
+    fn each_id_has_the_kind_that_the_shared_table_gives() {
+        for line in include_str!("placeholders/cases.txt")
+            .lines()
+            .filter(|it| !it.starts_with('#'))
+        {
+            let words = Vec::from_iter(line.split(' '));
+            let kind = format!("{:?}", KeyKind::of(words[0]));
+            assert_eq!(kind.split('(').next(), Some(words[1]), "{line}");
+        }
     }
 
     #[test]

@@ -3,23 +3,13 @@
 use bytes::Bytes;
 use http::{Response, StatusCode, request::Parts};
 use kms_os::system::OsEntropy;
-use kms_sigv4_verify::{Api, SignatureError, delegated::Rejection};
+use kms_sigv4_verify::{SignatureError, delegated::Rejection};
 use kms_types::{Entropy, RequestId, percent};
 use serde_json::json;
 
 use crate::{Body, Error, full, headers::HeadersExt, xml::Element};
 
 pub(crate) const FORM_TYPE: &str = "application/x-www-form-urlencoded";
-/// These follow the name of a resource in its host name.
-const RESOURCE_LABELS: [&str; 7] = [
-    "alb",
-    "appsync-api",
-    "cloudfront",
-    "elb",
-    "execute-api",
-    "lambda-url",
-    "s3",
-];
 /// The prefix of `X-Amz-Target` and the version of the JSON protocol, by service.
 pub(crate) const JSON_SERVICES: [(&str, &str, &str); 6] = [
     ("kms", "TrentService.", "1.1"),
@@ -38,37 +28,6 @@ pub(crate) enum Protocol {
     Json,
     /// JSON that also carries the error codes of the Query protocol.
     SqsJson,
-}
-
-/// Returns `false` for the requests that Meridian serves itself.
-pub fn is_for_emulator(head: &Parts) -> bool {
-    let target = target(head);
-    if is_kms(head) {
-        return false;
-    }
-    match (signing_name(head).as_deref(), head.uri.path()) {
-        (Some("cloudtrail"), _) => !target.ends_with(".LookupEvents"),
-        (Some(service), _) => Api::named(service).is_none(),
-        (None, _) if is_for_resource(head) => true,
-        // AssumeRoleWithWebIdentity is an unsigned form.
-        (None, path) => path != "/" || !has_form(head),
-    }
-}
-
-/// Returns whether the request's host is that of a bucket, an API, a function or the like. Every
-/// path there is the application's.
-pub fn is_for_resource(head: &Parts) -> bool {
-    let host = head.uri.host().or(head.headers.text("host"));
-    let host = host.unwrap_or_default().to_ascii_lowercase();
-    let mut labels = host.split(['.', ':']).skip(1);
-    labels.any(|label| RESOURCE_LABELS.contains(&label) || label.starts_with("s3-"))
-}
-
-/// Returns the signing name of the service that a request is for, if it names one.
-pub fn service_of(head: &Parts) -> Option<String> {
-    is_kms(head)
-        .then(|| "kms".to_owned())
-        .or_else(|| signing_name(head))
 }
 
 pub(crate) fn is_kms(head: &Parts) -> bool {
@@ -269,33 +228,6 @@ impl Protocol {
                     "UnrecognizedClientException",
                 )
             }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_host_of_a_resource_decides_before_the_path() {
-        for (host, is_resource) in [
-            ("a1.execute-api.localhost:4566", true),
-            ("A1.Lambda-URL.us-east-1.localhost.localstack.cloud", true),
-            ("kms.s3-website.localhost", true),
-            ("127.0.0.1:4566", false),
-            ("s3:4566", false),
-            ("sts.us-east-1.amazonaws.com", false),
-            ("kms.default.svc", false),
-        ] {
-            let form = http::Request::post("/")
-                .header("host", host)
-                .header("content-type", FORM_TYPE);
-            assert_eq!(
-                is_for_emulator(&form.body(()).unwrap().into_parts().0),
-                is_resource,
-                "{host}"
-            );
         }
     }
 }

@@ -45,6 +45,7 @@ struct Relay<'a> {
     front: Arc<Front>,
     head: Parts,
     body: Bytes,
+    credential: Option<Credential>,
     /// The caller, if the credential is a placeholder.
     placeholder: Option<Context>,
     sender: Box<Sender<'a>>,
@@ -61,7 +62,10 @@ impl Front {
         let (head, body) = request.into_parts();
         let protocol = Protocol::of(&head);
         let relayed = async move {
-            let placeholder = self.placeholder_of(&head, peer).await?;
+            let credential = Credential::of(&head);
+            let placeholder = self
+                .placeholder_of(&head, credential.as_ref(), peer)
+                .await?;
             let anyone = Context::new(
                 &self,
                 "",
@@ -74,15 +78,15 @@ impl Front {
                 adoption::catch_up(placeholder.as_ref().unwrap_or(&anyone)),
             )
             .await;
-            let service = Credential::of(&head).map(|it| it.service);
             let relay = Relay {
                 front: self,
                 head,
                 body,
+                credential,
                 placeholder,
                 sender,
             };
-            match service.as_deref() {
+            match relay.credential.as_ref().map(|it| it.service.as_str()) {
                 Some("iam" | "sts") => iam::relay(&relay).await,
                 Some("kms") => keys::relay(relay).await,
                 _ => relay.send().await,
@@ -142,7 +146,7 @@ impl Relay<'_> {
                 region.as_str(),
                 service,
             )?;
-        } else if let Some(Ok(region)) = Credential::of(&self.head).map(|it| it.region.parse()) {
+        } else if let Some(Ok(region)) = self.credential.as_ref().map(|it| it.region.parse()) {
             Context::new(&self.front, "", &region, kms_types::AccountId::LOCAL)
                 .await_identities()
                 .await?;
@@ -185,7 +189,7 @@ impl Relay<'_> {
             .ok()?;
         Some(Context::new(
             &self.front,
-            &Credential::of(&self.head)?.service,
+            &self.credential.as_ref()?.service,
             &region,
             account,
         ))

@@ -76,11 +76,7 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
             .as_deref()
             .unwrap_or(Path::new("/etc/localstack/init")),
     )?;
-    let mut plan = EmulationPlan::new(
-        &variable,
-        |path| path.try_exists().unwrap_or(true),
-        !found.is_empty(),
-    )?;
+    let mut plan = EmulationPlan::new(&variable, Path::try_exists, !found.is_empty())?;
     if args.init_dir.is_some() && found.is_empty() {
         plan.warnings
             .push("--init-dir has no hooks; they belong in its `ready.d`".into());
@@ -161,10 +157,8 @@ async fn serve(
     let account = plan.local_kms.account.to_string();
     let region = &plan.local_kms.region;
     if let Some(seed) = seed {
-        // A seed's keys go to the first Region.
-        let mut reordered = Cluster::clone(&cluster);
-        reordered.regions.sort_by_key(|it| it.name != *region);
-        seed.apply_as(&account, dir, &reordered).await?;
+        let seed = seed.with_default_region(region);
+        seed.apply_as(&account, dir, &cluster).await?;
         keep_through_resets(dir, &cluster, plan.local_kms.seed.as_deref(), true).await?;
         say!(
             "seeded {} keys in {region}, account {account}",
@@ -177,7 +171,7 @@ async fn serve(
             key_id: account,
             region: region.clone(),
             leniency: Leniency::Pinned,
-            // The front would take any other key to its own account.
+            // The cluster is new, and a front knows the keys that its emulator has issued.
             are_issued_keys_marked: true,
             ..it
         });

@@ -201,10 +201,14 @@ fn command_for(path: &Path, copy: &mut tempfile::NamedTempFile) -> io::Result<Co
     let mut command = Command::new(words.next().unwrap_or("bash"));
     command.args(words);
     if !is_clean {
-        // Sourced, so that `$0` still leads to the files beside the script. BASH_SOURCE would not.
-        let text = ["${BASH_SOURCE[0]}", "${BASH_SOURCE}", "$BASH_SOURCE"]
-            .iter()
-            .fold(text.clone(), |text, name| text.replace(name, "${0}"));
+        // Sourced, so that `$0` still leads to the files beside the script. BASH_SOURCE would not:
+        // bash ignores assignments to it, and a value from the environment would also replace that
+        // of every script that the hook calls.
+        let text = text
+            .replace("${BASH_SOURCE[0]", "${0")
+            .replace("${BASH_SOURCE}", "${0}")
+            .replace("${BASH_SOURCE%", "${0%")
+            .replace("$BASH_SOURCE", "${0}");
         copy.write_all(text.as_bytes())?;
         let source = format!(". {}", shell_words::quote(&copy.path().to_string_lossy()));
         command.args(["-c", &source]);
@@ -222,7 +226,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let log = root.path().join("log");
         let line = format!("basename \"$0\" >>{}", log.display());
-        let guard = "[[ ${BASH_SOURCE[0]} == $0 ]]";
+        let guard = "[[ ${BASH_SOURCE[0]} == $0 && ${BASH_SOURCE%/*} == ${0%/*} ]]";
         for (name, text) in [
             ("a/5.sh", format!("{guard} && {line}")),
             (

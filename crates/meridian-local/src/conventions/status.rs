@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, Uri, header::CONTENT_TYPE};
+use meridian_services::OWN_SERVICES;
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +10,7 @@ use std::{
 };
 
 use super::{
-    EmulationPlan, OWN_SERVICES,
+    EmulationPlan,
     hooks::{Hook, HookStage},
 };
 

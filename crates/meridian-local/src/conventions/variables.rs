@@ -1,16 +1,17 @@
 //! Turns the environment variables of both emulators into one plan.
 
 use kms_types::{AccountId, Region};
+use meridian_services::OWN_SERVICES;
 use std::{
     env,
     fmt::Display,
+    io,
     net::{IpAddr, Ipv4Addr},
     num::NonZeroU16,
     path::{Path, PathBuf},
     str::FromStr,
 };
 
-use super::OWN_SERVICES;
 use crate::{
     credentials::parse_account,
     distinct,
@@ -22,6 +23,13 @@ const MAX_VALUE_BYTES: usize = 4096;
 const MOTO: &str = "moto_server";
 /// The health route lists these for an emulator, unless SERVICES names others.
 const USUAL_SERVICES: &str = "dynamodb,ec2,lambda,logs,rds,s3,secretsmanager,sns,sqs,ssm";
+/// The health route also lists these if SERVICES does. moto has them, but has no route to say so.
+const FURTHER_SERVICES: &str = "acm,acm-pca,apigateway,apigatewayv2,appconfig,appsync,athena,\
+    autoscaling,backup,batch,cloudformation,cloudfront,cloudwatch,cognito-identity,cognito-idp,\
+    config,dynamodbstreams,ecr,ecs,efs,eks,elasticache,elb,elbv2,emr,es,events,firehose,glacier,\
+    glue,iot,kafka,kinesis,opensearch,organizations,pipes,redshift,resource-groups,\
+    resourcegroupstaggingapi,route53,route53resolver,s3control,scheduler,ses,sesv2,stepfunctions,\
+    support,swf,transcribe,xray";
 const SEED_PATH: [&str; 2] = ["KMS_SEED_PATH", "SEED_PATH"];
 const KMS_REGION: [&str; 2] = ["KMS_REGION", "REGION"];
 
@@ -56,7 +64,7 @@ struct Variables<'a>(&'a dyn Fn(&str) -> Option<String>);
 impl EmulationPlan {
     pub(crate) fn new(
         variable: &dyn Fn(&str) -> Option<String>,
-        exists: impl Fn(&Path) -> bool,
+        exists: impl Fn(&Path) -> io::Result<bool>,
         has_hooks: bool,
     ) -> Result<Self, SpecError> {
         let variables = Variables(variable);
@@ -69,14 +77,15 @@ impl EmulationPlan {
                 parse_account,
             )?,
             region: variables.parse(&KMS_REGION, "eu-west-2", parse_region)?,
-            seed: exists(&seed).then_some(seed),
+            // Reading a seed that cannot be examined then fails, with the reason.
+            seed: exists(&seed).unwrap_or(true).then_some(seed),
         };
         let places = variables.parse(&["GATEWAY_LISTEN", "EDGE_PORT"], "4566", |it| {
             parse_list(it, parse_place)
         })?;
         // Without SERVICES, LocalStack serves everything, and hooks rely on that.
         let has_moto = env::split_paths(&variable("PATH").unwrap_or_default())
-            .any(|it| exists(&it.join(MOTO)));
+            .any(|it| matches!(exists(&it.join(MOTO)), Ok(true)));
         let is_implied = has_hooks && has_moto || variables.get(&["MERIDIAN_EMULATOR"]).is_some();
         let implied = if is_implied { USUAL_SERVICES } else { "" };
         let mut other_services =
@@ -98,6 +107,16 @@ impl EmulationPlan {
             warnings: variables.warnings(&local_kms),
             local_kms,
         };
+        let known = || USUAL_SERVICES.split(',').chain(FURTHER_SERVICES.split(','));
+        for name in plan
+            .other_services
+            .extract_if(.., |name| known().all(|it| it != name))
+        {
+            plan.warnings.push(format!(
+                "the health route omits `{name}`, which the emulator is not known to have; check \
+                 its spelling in SERVICES"
+            ));
+        }
         // Projects move either emulator to the other's port. The variable that they have set wins.
         if variables.get(&["PORT"]).is_some() {
             plan.localstack_ports
@@ -257,7 +276,7 @@ mod tests {
                 .split(';')
                 .find_map(|it| Some(it.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
         };
-        EmulationPlan::new(&variable, |_| has_seed, false)
+        EmulationPlan::new(&variable, |_| Ok(has_seed), false)
     }
 
     #[test]
@@ -317,9 +336,23 @@ mod tests {
         let named = emulator("SERVICES=s3;MERIDIAN_EMULATOR=http://moto:5000");
         assert!(named.emulator.is_none() && named.services.is_some());
         for (has_moto, has_hooks) in [(true, true), (true, false), (false, true)] {
-            let plan = EmulationPlan::new(&|_| None, |_| has_moto, has_hooks).unwrap();
+            let plan = EmulationPlan::new(&|_| None, |_| Ok(has_moto), has_hooks).unwrap();
             assert_eq!(plan.emulator.emulator.is_some(), has_moto && has_hooks);
         }
+    }
+
+    #[test]
+    fn an_unreadable_directory_has_no_moto_but_may_have_a_seed() {
+        let denied = |_: &Path| Err(io::ErrorKind::PermissionDenied.into());
+        let plan = EmulationPlan::new(&|_| None, denied, true).unwrap();
+        assert!(plan.emulator.emulator.is_none() && plan.local_kms.seed.is_some());
+    }
+
+    #[test]
+    fn an_unknown_service_is_not_reported_as_available() {
+        let plan = plan("SERVICES=s3,sqz,kinesis", false).unwrap();
+        assert_eq!(plan.other_services, ["s3", "kinesis"]);
+        assert!(plan.warnings.concat().contains("`sqz`"));
     }
 
     #[test]

@@ -4,8 +4,7 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, request::Parts};
 use kms_types::Region;
 use meridian_services::{
-    Error, Leniency, Placeholders, check_drop_in, error_response, is_for_emulator, is_for_resource,
-    service_of,
+    Destination, Error, Front, HostKind, Leniency, Placeholders, check_drop_in, error_response,
 };
 use std::sync::Arc;
 
@@ -46,15 +45,21 @@ impl Gateway {
     }
 
     /// Serves the health and init routes, and notes which services the other requests use.
-    pub(super) async fn status_response(&self, head: &Parts) -> Option<Response<Bytes>> {
+    pub(super) async fn status_response(
+        &self,
+        head: &Parts,
+        destination: &Destination,
+    ) -> Option<Response<Bytes>> {
         let status = self.status.get()?;
-        if let Some(service) = service_of(head) {
+        if let Some(service) = &destination.service {
             if !route::is_own_client(&head.headers) {
-                status.note_use(&service);
+                status.note_use(service);
             }
             return None;
         }
-        if ![Method::GET, Method::HEAD].contains(&head.method) || is_for_resource(head) {
+        let is_ours = head.uri.path().starts_with("/_localstack/")
+            || self.host_kind(head) == HostKind::Gateway;
+        if ![Method::GET, Method::HEAD].contains(&head.method) || !is_ours {
             return None;
         }
         let placeholders = head.extensions.get::<Arc<Placeholders>>()?;
@@ -78,7 +83,9 @@ impl Gateway {
 /// Returns the request that the nodes are to get. The error is the response for the client.
 pub(super) fn admit(
     request: Request<Bytes>,
+    destination: &Destination,
     client: Client,
+    front: Option<&Arc<Front>>,
 ) -> Result<Request<Bytes>, Box<Response<Bytes>>> {
     let Some(placeholders) = request.extensions().get::<Arc<Placeholders>>().cloned() else {
         return Ok(request);
@@ -86,7 +93,9 @@ pub(super) fn admit(
     let (head, body) = request.into_parts();
     let refuse = |error| Box::new(error_response(&head, error));
     // A front would have taken this request.
-    if let Some(service) = service_of(&head).filter(|_| is_for_emulator(&head)) {
+    if let Some(service) = &destination.service
+        && destination.is_for_emulator
+    {
         let message = format!(
             "Meridian needs an emulator for {service}. List it in SERVICES for the container, or \
              pass --emulator moto_server to `meridian local up`."
@@ -94,7 +103,7 @@ pub(super) fn admit(
         return Err(refuse(Error::api(501, "NotImplemented", message)));
     }
     check_drop_in(&head, &body).map_err(refuse)?;
-    match client.is_trusted {
+    match client.is_trusted && !front.is_some_and(|it| it.names_issued_key(&head)) {
         true => placeholders.replace(head.clone(), body).map_err(refuse),
         false => Ok(Request::from_parts(head, body)),
     }

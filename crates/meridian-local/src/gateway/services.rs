@@ -4,7 +4,6 @@ use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt, future::BoxFuture};
 use http::{Request, Response, header::AUTHORIZATION};
 use http_body_util::{BodyExt, Either};
-use hyper::body::Incoming;
 use kms_types::Region;
 use meridian_services::{Body, Front, reject};
 use std::{
@@ -144,7 +143,7 @@ impl Gateway {
     pub(super) async fn handle_service(
         &self,
         front: &Arc<Front>,
-        request: Request<Incoming>,
+        request: Request<Body>,
         client: Client,
     ) -> Result<Response<Body>, Disconnected> {
         let (head, body) = request.into_parts();

@@ -236,7 +236,7 @@ async fn mirror_role(context: &Context, arn: &str) -> Result<()> {
     let found = iam
         .call_as_root("GetRole", &json!({ "RoleName": name }))
         .await;
-    let Ok(role) = found.split_kms()? else {
+    let Some(role) = found.unless_absent()? else {
         return Ok(());
     };
     let role = Element::parse(&role)?;

@@ -66,10 +66,10 @@ pub(crate) async fn holder(context: &Context, id: &str) -> Result<Option<Context
         return Ok(None);
     }
     let input = json!({ format!("{kind}Name"): name });
-    let Ok(found) = iam
+    let Some(found) = iam
         .call_as_root(&format!("Get{kind}"), &input)
         .await
-        .split_kms()?
+        .unless_absent()?
     else {
         return Ok(None);
     };

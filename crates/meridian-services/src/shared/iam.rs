@@ -296,8 +296,8 @@ impl Context {
                 && self
                     .call_as_root("GetPolicy", &policy)
                     .await
-                    .split_kms()?
-                    .is_err()
+                    .unless_absent()?
+                    .is_none()
             {
                 input.set(name, self.copy_aws_policy(input.text(name)).await?);
             }

@@ -5,13 +5,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-use super::{
-    access_keys,
-    keys::{ID_TAG, STAND_IN},
-};
+use super::{access_keys, keys::STAND_IN};
 use crate::{
     context::Context,
     error::{Error, Result, ResultExt},
+    fixing_tags::EMULATOR_ID_TAG,
     json::JsonExt,
     xml::Element,
 };
@@ -307,7 +305,7 @@ async fn add_key(
         ),
         None => (
             "Create_",
-            json!({ "Tags": [{ "TagKey": ID_TAG, "TagValue": id }], "MultiRegion": key.is_true("MultiRegion") }),
+            json!({ "Tags": [{ "TagKey": EMULATOR_ID_TAG, "TagValue": id }], "MultiRegion": key.is_true("MultiRegion") }),
         ),
     };
     input.set("Description", key.text("Description"));

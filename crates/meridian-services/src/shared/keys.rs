@@ -10,14 +10,13 @@ use crate::{
     call::{Reply, reply},
     context::{Context, parse_json},
     error::{Error, Result, ResultExt},
+    fixing_tags::EMULATOR_ID_TAG,
     json::JsonExt,
     protocol,
 };
 
 /// The description by which a stand-in is told from the emulator's own keys.
 pub(super) const STAND_IN: &str = "Stands in for a key of Meridian";
-/// A tag of CreateKey that gives a local cluster's key its id.
-pub(super) const ID_TAG: &str = "_emulator_id_";
 const SHARED: [&str; 6] = [
     "CreateAlias",
     "CreateKey",
@@ -49,7 +48,7 @@ pub(super) async fn relay(mut relay: Relay<'_>) -> Result<Response<Bytes>> {
         let mut changed = input.clone();
         let tag = stand_in
             .iter()
-            .map(|id| json!({ "TagKey": ID_TAG, "TagValue": id }));
+            .map(|id| json!({ "TagKey": EMULATOR_ID_TAG, "TagValue": id }));
         changed.set(
             "Tags",
             input

@@ -1,14 +1,12 @@
 //! Keys with their ids, and material that is drawn here.
 
 use kms_types::{KeyId, Region};
+use meridian_local::seed::ID_TAG;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 use super::{Builder, import, stand_ins, wait_for};
 use crate::{Error, account::Key, json::Lenient};
-
-/// The tag of CreateKey by which a local cluster is told an id.
-const ID_TAG: &str = "_custom_id_";
 
 impl Builder<'_> {
     pub(super) async fn keys(&self) -> Result<(), Error> {

@@ -70,7 +70,7 @@ pub(crate) async fn route(call: &mut Call) -> Result<()> {
     Ok(())
 }
 
-fn virtual_bucket(host: &str) -> Option<&str> {
+pub(crate) fn virtual_bucket(host: &str) -> Option<&str> {
     let before_s3 = host
         .rsplit_once(".s3.")
         .or(host.rsplit_once(".s3-"))
