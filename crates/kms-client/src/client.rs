@@ -82,6 +82,11 @@ impl CallError {
         }
     }
 
+    /// Returns `true` if KMS has refused the request for its rate, and so has not carried it out.
+    pub fn is_throttled(&self) -> bool {
+        matches!(self, Self::Refused { code, .. } if code == "ThrottlingException")
+    }
+
     /// The error of an operation for which no Region is configured.
     pub fn no_region(operation: &str) -> Self {
         ClientError::Settings(format!("no Region is configured for {operation}")).into()

@@ -19,6 +19,7 @@ mod sdk_http;
 pub mod service;
 mod settings;
 mod simple;
+pub mod sweep;
 mod xml;
 
 pub use client::{CallError, Client, signed_call};

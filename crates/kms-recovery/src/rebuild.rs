@@ -1,5 +1,6 @@
 //! Builds the first state of a recovered Region from several sources, for all of its nodes.
 
+use kms_client::sweep::counted;
 use kms_crypto::DomainKey;
 use kms_node::{
     NodeConfig,
@@ -186,7 +187,8 @@ impl Rebuild<'_> {
             state.recover_identity(newest.identity());
         }
         let records = self.registers.values().flat_map(|it| &it.committed);
-        for record in records.filter(|record| record.is_active_member(&own.about.region)) {
+        let records = records.filter(|record| record.is_active_member(&own.about.region));
+        for record in counted(format!("Keys rebuilt in {}", own.about.region), records) {
             self.sources.complete_key(own, &mut state, record);
         }
         RebuiltRegion { state, index }

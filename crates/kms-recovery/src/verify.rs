@@ -7,6 +7,7 @@ use kms_admin::{
     admin_messages::CheckRecoveryRequest,
     operator::{NodeView, Operator},
 };
+use kms_client::sweep::Progress;
 use kms_os::error::explain;
 use kms_types::limits::MOST_CLOCK_STEP_MS;
 use std::time::Duration;
@@ -47,6 +48,8 @@ pub async fn run(
     );
     let began = Instant::now();
     let mut progress_at = began + quiet_for;
+    let progress = Progress::start();
+    let total = journal.nodes().count();
     let mut has_secrets = false;
     loop {
         let mut problems = Vec::new();
@@ -58,6 +61,13 @@ pub async fn run(
             })
         });
         problems.extend(join_all(checks).await.into_iter().flatten());
+        // After that time, the problems themselves are shown.
+        if began.elapsed() < quiet_for {
+            progress.show(format_args!(
+                "Nodes checked: {} of {total}",
+                total - problems.len()
+            ));
+        }
         if !has_secrets {
             match restore_secrets(kit, journal, &access).await {
                 Ok(true) => has_secrets = true,

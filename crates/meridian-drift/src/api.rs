@@ -5,10 +5,11 @@ use kms_client::{
     AwsEnvironment, CallError, Client, Credentials, read_endpoint,
     retry::{PAUSES, with_retries},
     service::KMS,
+    sweep::ThrottleQueue,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use std::{cell::RefCell, collections::BTreeMap, convert::Infallible, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, convert::Infallible, rc::Rc, time::Duration};
 
 use crate::Error;
 
@@ -35,6 +36,7 @@ pub(crate) struct KmsApi {
     credentials: Credentials,
     endpoints: BTreeMap<Option<String>, String>,
     clients: RefCell<BTreeMap<String, Client>>,
+    queues: RefCell<BTreeMap<String, Rc<ThrottleQueue>>>,
 }
 
 impl KmsApi {
@@ -51,6 +53,7 @@ impl KmsApi {
                 .map(|(region, url)| (region.as_deref().map(str::to_lowercase), url.clone()))
                 .collect(),
             clients: RefCell::default(),
+            queues: RefCell::default(),
         }
     }
 
@@ -73,7 +76,13 @@ impl KmsApi {
     ) -> Result<T, Error> {
         let client = self.client(region)?;
         let attempt = || client.call_once(operation, input, REQUEST_TIMEOUT);
-        Ok(with_retries(&PAUSES, CallError::is_retryable, attempt).await?)
+        let queue = self
+            .queues
+            .borrow_mut()
+            .entry(region.to_owned())
+            .or_default()
+            .clone();
+        Ok(queue.retry(attempt).await?)
     }
 
     /// Returns the elements of the array `member` from all pages.
@@ -106,12 +115,9 @@ impl KmsApi {
         operation: &str,
         input: &Value,
     ) -> Result<(), Error> {
-        fn is_throttled(error: &CallError) -> bool {
-            matches!(error, CallError::Refused { code, .. } if code == "ThrottlingException")
-        }
         let client = self.client(region)?;
         let attempt = || client.call_once::<Value>(operation, input, REQUEST_TIMEOUT);
-        with_retries(&PAUSES, is_throttled, attempt).await?;
+        with_retries(&PAUSES, CallError::is_throttled, attempt).await?;
         Ok(())
     }
 

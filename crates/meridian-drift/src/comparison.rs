@@ -103,6 +103,23 @@ impl RegionDependentStatements {
     }
 }
 
+/// Looks a key up in `region`. Returns its Regions even if they cannot be compared.
+pub(crate) async fn find_and_compare(
+    reader: &SettingsReader<'_>,
+    id: &str,
+    region: &str,
+    from: Option<&str>,
+    to: &[String],
+) -> (Vec<String>, Result<KeyComparison, Error>) {
+    match reader.find(id, Some(region)).await {
+        Ok(key) => {
+            let regions = key.members.iter().map(|member| member.region.clone());
+            (regions.collect(), compare(reader, &key, from, to).await)
+        }
+        Err(error) => (Vec::new(), Err(error)),
+    }
+}
+
 /// Compares the Regions in `to`, or all if it is empty. Without `from`, the reference is the
 /// primary Region, or else the first one that can be read.
 pub(crate) async fn compare(

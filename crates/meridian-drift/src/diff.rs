@@ -1,7 +1,8 @@
 //! `meridian key diff`.
 
 use clap::Args;
-use kms_client::AwsEnvironment;
+use futures::StreamExt;
+use kms_client::{AwsEnvironment, sweep::visit};
 use kms_os::{error::explain, say, table::escape_text};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,11 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     Error,
     api::{ApiArgs, KmsApi, parse_region},
-    comparison::{KeyComparison, RegionVerdict, compare},
+    comparison::{KeyComparison, RegionVerdict, compare, find_and_compare},
     settings::SettingsReader,
 };
-
-const KEYS_PER_PROGRESS_LINE: usize = 100;
 
 /// The examples in `key diff --help`.
 pub const DIFF_EXAMPLES: &str = "Examples:
@@ -111,18 +110,15 @@ async fn compare_all(api: &KmsApi, from: Option<&str>) -> Result<DiffReport, Err
             }
         };
         ids.retain(|id| seen.insert(id.clone()));
-        for (id, count) in ids.iter().zip(1_usize..) {
-            let compared = async {
-                let key = reader.find(id, Some(&region)).await?;
-                pending.extend(key.members.iter().map(|member| member.region.clone()));
-                compare(&reader, &key, from, &[]).await
-            };
-            match compared.await {
+        let mut results = visit(format!("Keys compared in {region}"), ids, async |id| {
+            let (regions, compared) = find_and_compare(&reader, &id, &region, from, &[]).await;
+            (id, regions, compared)
+        });
+        while let Some((id, regions, compared)) = results.next().await {
+            pending.extend(regions);
+            match compared {
                 Ok(comparison) => report.keys.push(comparison),
-                Err(error) => _ = report.unchecked.insert(id.clone(), explain(&error)),
-            }
-            if count.is_multiple_of(KEYS_PER_PROGRESS_LINE) {
-                kms_os::say_err!("Compared {count} of {} keys in {region}.", ids.len());
+                Err(error) => _ = report.unchecked.insert(id, explain(&error)),
             }
         }
     }

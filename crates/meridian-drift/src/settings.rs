@@ -1,5 +1,6 @@
 //! Reads the settings that a key has in each of its Regions.
 
+use futures::lock::Mutex;
 use kms_client::KeyRestriction;
 use kms_os::error::explain;
 use serde::Deserialize;
@@ -76,6 +77,8 @@ pub(crate) struct SettingsReader<'a> {
     api: &'a KmsApi,
     /// Failures are cached too, so that a Region that is down delays only the first key.
     aliases: RefCell<BTreeMap<String, Result<AliasTargets, String>>>,
+    /// Held while a Region's aliases are listed, so that concurrent keys share one listing.
+    listings: RefCell<BTreeMap<String, Rc<Mutex<()>>>>,
 }
 
 impl<'a> SettingsReader<'a> {
@@ -83,6 +86,7 @@ impl<'a> SettingsReader<'a> {
         Self {
             api,
             aliases: RefCell::default(),
+            listings: RefCell::default(),
         }
     }
 
@@ -169,6 +173,13 @@ impl<'a> SettingsReader<'a> {
     }
 
     async fn aliases(&self, region: &str) -> Result<AliasTargets, String> {
+        let listing = self
+            .listings
+            .borrow_mut()
+            .entry(region.to_owned())
+            .or_default()
+            .clone();
+        let _held = listing.lock().await;
         if let Some(cached) = self.aliases.borrow().get(region) {
             return cached.clone();
         }

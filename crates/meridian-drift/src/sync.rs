@@ -1,8 +1,12 @@
 //! `meridian key sync`.
 
 use clap::Args;
+use futures::StreamExt;
 use kms_admin::confirm::{ConfirmArgs, Cost};
-use kms_client::AwsEnvironment;
+use kms_client::{
+    AwsEnvironment,
+    sweep::{Progress, visit},
+};
 use kms_os::{error::explain, say, table::escape_text};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -10,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::{
     Error,
     api::{ApiArgs, KmsApi, parse_region},
-    comparison::compare,
+    comparison::{compare, find_and_compare},
     plan::{ChangeStatus, PlanOptions, SyncPlan},
     settings::SettingsReader,
 };
@@ -109,17 +113,33 @@ async fn sync_all(api: &KmsApi, args: &SyncArgs) -> Result<(), Error> {
     let mut unchecked = BTreeMap::new();
     let mut unused: BTreeSet<_> = args.to.iter().cloned().collect();
     let mut failures = 0;
-    let mut ids = VecDeque::from_iter(reader.multi_region_key_ids(&args.from).await?);
+    let plan_for = async |id: &str| {
+        let (regions, compared) =
+            find_and_compare(&reader, id, &args.from, Some(&args.from), &args.to).await;
+        (regions, compared.map(|it| SyncPlan::new(it, options)))
+    };
+    let ids = reader.multi_region_key_ids(&args.from).await?;
+    let total = ids.len();
+    let drafts = visit("Keys compared", ids, async |id| (plan_for(&id).await, id));
+    let mut drafts: VecDeque<_> = drafts.collect().await;
     let mut postponed = BTreeSet::new();
-    // Each plan is applied at once, because KMS has no conditional writes.
-    while let Some(id) = ids.pop_front() {
-        let compared = async {
-            let key = reader.find(&id, Some(&args.from)).await?;
-            unused.retain(|region| key.members.iter().all(|member| member.region != *region));
-            compare(&reader, &key, Some(&args.from), &args.to).await
-        };
-        let mut plan = match compared.await {
-            Ok(comparison) => SyncPlan::new(comparison, options),
+    let mut has_changed_alias = false;
+    let progress = Progress::start();
+    // Keys are changed one at a time, because they compete for aliases.
+    while let Some(((regions, mut draft), id)) = drafts.pop_front() {
+        progress.show(format_args!(
+            "Keys finished: {} of {total}",
+            plans.len() + unchecked.len()
+        ));
+        unused.retain(|region| !regions.contains(region));
+        if draft
+            .as_ref()
+            .is_ok_and(|it| needs_fresh_plan(it, args, has_changed_alias))
+        {
+            (_, draft) = plan_for(&id).await;
+        }
+        let mut plan = match draft {
+            Ok(plan) => plan,
             Err(error) => {
                 unchecked.insert(id, explain(&error));
                 continue;
@@ -129,7 +149,7 @@ async fn sync_all(api: &KmsApi, args: &SyncArgs) -> Result<(), Error> {
         if plan.changes.iter().any(|it| it.operation == "DeleteAlias")
             && postponed.insert(id.clone())
         {
-            ids.push_back(id);
+            drafts.push_back(((regions, Ok(plan)), id));
             continue;
         }
         if !args.json {
@@ -142,7 +162,9 @@ async fn sync_all(api: &KmsApi, args: &SyncArgs) -> Result<(), Error> {
         // Otherwise the next key would delete an alias that has just moved to this one.
         for change in &plan.changes {
             let target = (change.operation != "DeleteAlias").then_some(id.as_str());
-            match change.input.get("AliasName").and_then(|name| name.as_str()) {
+            let alias = change.input.get("AliasName").and_then(|name| name.as_str());
+            has_changed_alias |= alias.is_some();
+            match alias {
                 Some(name) if args.plan => reader.assume_alias(&change.region, name, target),
                 Some(_) => reader.forget_aliases(&change.region),
                 None => {}
@@ -172,6 +194,15 @@ async fn sync_all(api: &KmsApi, args: &SyncArgs) -> Result<(), Error> {
         0 if plans.iter().any(SyncPlan::leaves_policy) => Err(Error::PolicyLeft),
         0 => Ok(()),
         _ => Err(Error::Withheld(withheld)),
+    }
+}
+
+/// KMS has no conditional writes, so a key is read again just before it is changed. Another key's
+/// change of an alias affects only keys that differ.
+fn needs_fresh_plan(draft: &SyncPlan, args: &SyncArgs, has_changed_alias: bool) -> bool {
+    match draft.changes.is_empty() {
+        true => has_changed_alias && !draft.skipped.is_empty(),
+        false => has_changed_alias || !args.plan,
     }
 }
 

@@ -19,7 +19,6 @@ mod error;
 mod json;
 mod judge;
 mod mend;
-mod progress;
 mod read;
 mod report;
 mod service_name;

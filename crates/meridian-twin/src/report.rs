@@ -7,8 +7,8 @@ pub(crate) mod text;
 pub(crate) mod unchecked;
 pub(crate) mod words;
 
+use kms_client::sweep::Progress;
 use kms_types::{AccountId, Region};
-pub(crate) use meridian_report::Verdict as Conclusion;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 use std::{
@@ -25,11 +25,12 @@ use crate::{
         verdict::{Doubt, Obstacle, Outcome, Verdict},
     },
     mend::{Plan, Step},
-    progress::Progress,
     traffic::{Call, Sources, increase},
     twin_file::Twin,
 };
 use unchecked::Unchecked;
+
+pub(crate) use meridian_report::Verdict as Conclusion;
 
 const DAY_MS: f64 = 86_400_000.0;
 

@@ -7,10 +7,11 @@ mod import;
 mod keys;
 mod stand_ins;
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::TryStreamExt;
 use kms_client::{
     AwsEnvironment,
     service::{IAM, KMS, Service},
+    sweep::visit,
 };
 use kms_types::Region;
 use meridian_local::{credentials::SECRET_ACCESS_KEY, layout::DataDir};
@@ -27,12 +28,10 @@ use crate::{
     Error,
     account::Account,
     aws::{Client, Question, or_refusal},
-    progress::Progress,
 };
+
 pub(crate) use cluster::Shape;
 
-/// Calls at once share their writes to disk.
-const AT_ONCE: usize = 16;
 /// For what one Region has to learn from another.
 const PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
@@ -146,12 +145,10 @@ impl Builder<'_> {
         items: Vec<T>,
         build: impl AsyncFn(&T) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let progress = Progress::start();
-        let builds = stream::iter(items.iter().enumerate()).map(async |(index, item)| {
-            progress.show(format_args!("{what}: {index} of {}", items.len()));
+        let builds = visit(what, &items, async |item| {
             self.or_difference(item, build(item).await)
         });
-        builds.buffer_unordered(AT_ONCE).try_collect().await
+        builds.try_collect().await
     }
 
     fn or_difference<T>(&self, what: impl Display, done: Result<T, Error>) -> Result<(), Error> {

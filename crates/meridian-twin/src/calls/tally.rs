@@ -1,5 +1,6 @@
 //! Counts records: each kind of call once with its number, and the requests of every second.
 
+use kms_client::sweep::Progress;
 use kms_os::system::OsEntropy;
 use kms_types::{Entropy, Region, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -14,7 +15,6 @@ use super::{
 use crate::{
     Error,
     account::Account,
-    progress::Progress,
     traffic::{Call, Pool, Traffic, increase},
 };
 

@@ -1,11 +1,12 @@
 //! Roles, users and groups, and the managed policies that they use.
 
+use kms_client::sweep::Progress;
 use kms_types::percent;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Reading, document, tags};
-use crate::{Error, account::Identity, aws::action::Action, json::Lenient, progress::Progress};
+use crate::{Error, account::Identity, aws::action::Action, json::Lenient};
 
 type ByArn<T> = BTreeMap<String, T>;
 

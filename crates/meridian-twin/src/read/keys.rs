@@ -1,6 +1,7 @@
 //! The keys of a Region with their policies, grants, tags and aliases.
 
-use futures::{StreamExt, stream};
+use futures::StreamExt;
+use kms_client::sweep::visit;
 use kms_types::{KeyId, Region};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -11,11 +12,8 @@ use crate::{
     account::{Key, Regional},
     aws::{action::Action, or_refusal},
     json::Lenient,
-    progress::Progress,
 };
 
-/// Enough to reach the pace of ListGrants from another continent.
-const KEYS_AT_ONCE: usize = 16;
 /// What CreateGrant takes of that which ListGrants gives.
 const GRANT_TERMS: [&str; 7] = [
     "Name",
@@ -46,19 +44,14 @@ impl Reading<'_> {
             aliases: self.aliases(region).await?,
             ..Regional::default()
         };
-        let progress = Progress::start();
-        let reads = stream::iter(ids).map(async |id| (*id, self.key(region, *id).await));
-        let mut reads = reads.buffered(KEYS_AT_ONCE);
+        let mut reads = visit(format!("Keys read in {region}"), ids, async |id| {
+            (*id, self.key(region, *id).await)
+        });
         while let Some((id, key)) = reads.next().await {
             match or_refusal(key)? {
                 Ok(key) => drop(regional.keys.insert(id, key)),
                 Err(_) => regional.unreadable_keys.push(id),
             }
-            progress.show(format_args!(
-                "{region}: {} of {} keys",
-                regional.keys.len(),
-                ids.len()
-            ));
         }
         if let Some(first) = regional.unreadable_keys.first() {
             let count = regional.unreadable_keys.len();

@@ -1,9 +1,13 @@
 //! `meridian key list`. It uses the KMS API, so policies apply and the requests are audited.
 
 use clap::Args;
-use futures::{StreamExt, future::join_all, stream};
+use futures::{StreamExt, future::join_all};
 use kms_audit::{Filter, Term, TermKind};
-use kms_client::{AwsEnvironment, CallError, Client, Credentials, KeyRestriction, service::KMS};
+use kms_client::{
+    AwsEnvironment, CallError, Client, Credentials, KeyRestriction,
+    service::KMS,
+    sweep::{ThrottleQueue, visit},
+};
 use kms_os::{
     error::explain,
     say,
@@ -29,7 +33,6 @@ use crate::{
     },
 };
 
-const CONCURRENT_REQUESTS: usize = 16;
 const SEARCHED_RECORDS: usize = 500;
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -197,10 +200,13 @@ async fn list_region(client: &Client) -> Result<Vec<ListedKey>, CallError> {
         let names = aliases.entry(text(entry, "/TargetKeyId")).or_default();
         names.push(text(entry, "/AliasName").to_owned());
     }
-    let described = stream::iter(&keys).map(async |entry| {
+    let queue = ThrottleQueue::default();
+    let what = format!("Keys read in {}", client.region());
+    let described = visit(what, &keys, async |entry| {
         let id = text(entry, "/KeyId");
-        let response = client
-            .call::<Value>("DescribeKey", &json!({ "KeyId": id }))
+        let input = json!({ "KeyId": id });
+        let response = queue
+            .retry(|| client.attempt::<Value>("DescribeKey", &input))
             .await;
         let metadata = response.as_ref().ok().and_then(|it| it.get("KeyMetadata"));
         let restriction = response.as_ref().ok().map(KeyRestriction::of);
@@ -217,7 +223,7 @@ async fn list_region(client: &Client) -> Result<Vec<ListedKey>, CallError> {
             error: response.err().map(|error| explain(&error)),
         }
     });
-    Ok(described.buffered(CONCURRENT_REQUESTS).collect().await)
+    Ok(described.collect().await)
 }
 
 /// Returns the entries of every page of `List{member}`.

@@ -5,6 +5,7 @@ mod change;
 mod clock;
 mod found;
 mod health;
+mod keys_left;
 mod prepare;
 mod promote;
 mod readmit;
@@ -29,7 +30,7 @@ use serde_json::json;
 
 use crate::{
     failure::Failure,
-    operate::{forecast::print_outlook, patience::patiently, target::Target},
+    operate::{forecast::print_outlook, target::Target},
 };
 
 /// Of commands about any number of keys.
@@ -166,7 +167,15 @@ async fn evict(args: &EvictArgs) -> Result<(), Failure> {
     };
     let command = Command::RegionEvict(request.clone());
     request.confirmation = args.confirm.of_command(&mut client, command).await?;
-    let reply = patiently(client.region_evict(request), WHY_IT_TAKES_LONG).await?;
+    let what = format!("Keys that still have {} as a member", args.region);
+    let is_left = |register: &messages::RegisterView| {
+        let mut names = register.members.iter().flat_map(|it| it.split(' ').next());
+        names.any(|name| name == args.region.as_str())
+            && args.key.is_none_or(|key| key.to_string() == register.key)
+    };
+    let reply =
+        keys_left::with_keys_left(client.clone(), client.region_evict(request), &what, is_left)
+            .await?;
     print_change(&reply, args.json);
     // Scripts repeat an eviction from one key many times.
     if args.key.is_none() {

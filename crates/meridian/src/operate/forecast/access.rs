@@ -1,8 +1,8 @@
 //! Adds to a forecast the aliases and permissions that replicas lack.
 
-use futures::{StreamExt, stream};
+use futures::StreamExt;
 use kms_admin::access::Access;
-use kms_client::AwsEnvironment;
+use kms_client::{AwsEnvironment, sweep::visit};
 use kms_risk::{
     facts::{DeploymentFacts, KeyCondition},
     forecast::{Forecast, Risk},
@@ -14,8 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ForecastArgs, Forecasts};
 
-const CONCURRENT_KEYS: usize = 8;
-const KEYS_PER_PROGRESS_LINE: usize = 500;
 /// A default profile is often one for AWS, so it is used only if the operator names it.
 const CREDENTIAL_VARIABLES: [&str; 3] = [
     "AWS_ACCESS_KEY_ID",
@@ -74,11 +72,12 @@ pub(super) async fn compare(
 
     let keys = replicated_keys(facts, forecasts);
     let read = comparer.reader();
-    let reads = stream::iter(&keys).map(async |(key, copies)| (*key, read(copies).await));
-    let mut reads = reads.buffered(CONCURRENT_KEYS).enumerate();
+    let mut reads = visit("Keys compared", &keys, async |(key, copies)| {
+        (*key, read(copies).await)
+    });
     let mut errors = BTreeMap::new();
     let mut readable = BTreeSet::new();
-    while let Some((done, ((account, key), settings))) = reads.next().await {
+    while let Some(((account, key), settings)) = reads.next().await {
         readable.extend(settings.values().any(Result::is_ok).then_some(account));
         for (lost, forecast) in forecasts
             .iter_mut()
@@ -90,9 +89,6 @@ pub(super) async fn compare(
                     Err(why) => errors.extend([((account, key), why)]),
                 }
             }
-        }
-        if (done + 1).is_multiple_of(KEYS_PER_PROGRESS_LINE) {
-            kms_os::say_err!("Compared {} of {} keys.", done + 1, keys.len());
         }
     }
     // No credential can read the key policies of two accounts, but a timeout proves nothing.

@@ -16,7 +16,7 @@ use kms_types::{KeyId, Region};
 use serde_json::json;
 use std::{collections::BTreeMap, path::PathBuf};
 
-use super::WHY_IT_TAKES_LONG;
+use super::{WHY_IT_TAKES_LONG, keys_left::with_keys_left};
 use crate::{
     failure::Failure,
     kit::file::KitOpenerArgs,
@@ -135,7 +135,15 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     if let Some(path) = &args.how.recovery_key {
         request.recovery_key = read_seed(path)?.to_vec();
     }
-    let mut reply = patiently(client.region_promote(request), WHY_IT_TAKES_LONG).await?;
+    let node = client.clone();
+    let promotion = client.region_promote(request);
+    let mut reply = match lost {
+        Some(lost) => {
+            let what = format!("Keys whose primary is still {lost}");
+            with_keys_left(node, promotion, &what, |it| it.primary == lost.as_str()).await?
+        }
+        None => patiently(promotion, WHY_IT_TAKES_LONG).await?,
+    };
     let restored = async {
         let Some(kit) = &kit else { return Ok(()) };
         // After the promotion, which must not wait for the right kit to be found.

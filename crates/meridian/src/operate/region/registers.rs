@@ -1,7 +1,7 @@
 //! `meridian region registers`: a snapshot of what a Region has agreed on, without any material.
 
 use clap::Args;
-use kms_admin::admin_messages as messages;
+use kms_admin::{AdminClient, AdminError, admin_messages as messages};
 use kms_os::{error::io_error, file::write_output, say};
 use kms_types::{KeyId, Region};
 use serde_json::{Value, json};
@@ -37,34 +37,19 @@ pub struct RegistersArgs {
 
 /// Runs the command.
 pub(super) async fn run(args: &RegistersArgs) -> Result<(), Failure> {
-    let mut leader = args.access.open()?.leader(args.region.as_ref()).await?;
+    let leader = args.access.open()?.leader(args.region.as_ref()).await?;
     // Written only when every page has arrived: part of an export would look like all of it.
     let mut export = String::new();
-    let key = args.key.map(|key| key.to_string()).unwrap_or_default();
-    let mut after = String::new();
     let mut count = 0_usize;
-    loop {
-        // Pages come one after the other, each from the state of its moment: every line names its
-        // log index.
-        let request = messages::RegionRegistersRequest {
-            after,
-            most: PAGE,
-            key: key.clone(),
-        };
-        let page = leader.region_registers(request).await?;
-        for register in &page.registers {
-            match &args.output {
-                Some(_) => export.push_str(&format!("{}\n", as_json(register, page.index))),
-                None if args.json => say!("{}", as_json(register, page.index)),
-                None => print(register),
-            }
+    for_each(leader, args.key, |register, index| {
+        count += 1;
+        match &args.output {
+            Some(_) => export.push_str(&format!("{}\n", as_json(register, index))),
+            None if args.json => say!("{}", as_json(register, index)),
+            None => print(register),
         }
-        count += page.registers.len();
-        match page.registers.last().filter(|_| page.more) {
-            Some(last) => after = last.key.clone(),
-            None => break,
-        }
-    }
+    })
+    .await?;
     if let Some(path) = &args.output {
         write_output(path, export.as_bytes()).map_err(io_error("write", path))?;
         let answer = json!({ "file": path, "registers": count });
@@ -73,6 +58,30 @@ pub(super) async fn run(args: &RegistersArgs) -> Result<(), Failure> {
         });
     }
     Ok(())
+}
+
+/// Visits the register of `key`, or all. Each page comes from the state of its own moment, whose
+/// log index `visit` gets too.
+pub(super) async fn for_each(
+    mut node: AdminClient,
+    key: Option<KeyId>,
+    mut visit: impl FnMut(&messages::RegisterView, u64),
+) -> Result<(), AdminError> {
+    let key = key.map(|key| key.to_string()).unwrap_or_default();
+    let mut after = String::new();
+    loop {
+        let request = messages::RegionRegistersRequest {
+            after,
+            most: PAGE,
+            key: key.clone(),
+        };
+        let page = node.region_registers(request).await?;
+        page.registers.iter().for_each(|it| visit(it, page.index));
+        match page.registers.last().filter(|_| page.more) {
+            Some(last) => after = last.key.clone(),
+            None => return Ok(()),
+        }
+    }
 }
 
 fn as_json(register: &messages::RegisterView, index: u64) -> Value {
