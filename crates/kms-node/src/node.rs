@@ -208,8 +208,11 @@ pub fn run_node(
             None => Disturbance::none(),
         };
         config.check()?;
-        // At every start, before a key is touched (E5).
-        self_test()?;
+        // Before a key is touched (E5). A local supervisor tests this program once for all of its
+        // nodes, because the test is a third of a start.
+        if config.local.is_none() || std::env::var_os("MERIDIAN_SELF_TESTED").is_none() {
+            self_test()?;
+        }
         data_dir::check_writable(&config.data_dir)?;
         data_dir::check_persistent(&config)?;
         data_dir::make_private(&config.data_dir)?;

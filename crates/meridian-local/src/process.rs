@@ -5,8 +5,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
+    sync::LazyLock,
 };
 use tokio::{
     io::AsyncWriteExt,
@@ -24,6 +26,9 @@ use crate::{
 
 /// A log larger than this is set aside when its node starts again.
 const LOG_BYTES: u64 = 64 << 20;
+
+/// Tells a node that it need not repeat the self-test.
+const SELF_TESTED_VARIABLE: &str = "MERIDIAN_SELF_TESTED";
 
 /// Begins the part of a log that one process wrote.
 const START_MARK: &str = "== start of node ";
@@ -119,8 +124,20 @@ impl Launcher {
             names.push(format!(",{}", meridian_services::MANAGED_KEYS.join(",")));
             command.env(variable, names);
         }
+        match has_passed_self_test(&self.program) {
+            true => command.env(SELF_TESTED_VARIABLE, "1"),
+            false => command.env_remove(SELF_TESTED_VARIABLE),
+        };
         Ok(command)
     }
+}
+
+/// Runs the self-test once (E5). It says nothing of a build that has replaced this program's file.
+fn has_passed_self_test(program: &Path) -> bool {
+    static HAS_PASSED: LazyLock<bool> = LazyLock::new(|| kms_crypto::self_test().is_ok());
+    let identity = |path: &Path| fs::metadata(path).map(|it| (it.dev(), it.ino()));
+    let own = kms_os::platform::running_program().and_then(|path| identity(&path));
+    own.is_ok_and(|own| identity(program).ok() == Some(own)) && *HAS_PASSED
 }
 
 impl NodeProcess {
@@ -228,4 +245,16 @@ pub fn tail(path: &Path, lines: usize) -> String {
     all.get(all.len().saturating_sub(lines)..)
         .unwrap_or_default()
         .join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_self_test_counts_only_for_the_running_program() {
+        assert!(has_passed_self_test(&std::env::current_exe().unwrap()));
+        assert!(!has_passed_self_test("/bin/sh".as_ref()));
+        assert!(!has_passed_self_test("/missing".as_ref()));
+    }
 }

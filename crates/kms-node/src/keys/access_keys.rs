@@ -79,6 +79,11 @@ impl AccessKeys {
     }
 
     async fn keep_renewed(&self) {
+        // A new Region would waste its first tick, and renew only after it has begun to serve.
+        let mut applied = self.group.watch_applied();
+        let is_founded =
+            |state: &State| state.identity_home().is_some() && iam::access_key_day(state) > 0;
+        drop(applied.wait_for(|it| is_founded(&it.state)).await);
         let mut ticks = kms_engine::timers::DirectoryTicks::new(INTERVAL);
         let mut settled = None;
         loop {

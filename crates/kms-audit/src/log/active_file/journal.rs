@@ -50,7 +50,7 @@ impl Journal {
     /// With what it holds, which the next frame is written over.
     pub(super) fn open(file: File, log_id: &str) -> io::Result<(Self, Option<Journaled>)> {
         let log = crc32c::crc32c(log_id.as_bytes()).to_le_bytes();
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(JOURNAL_BYTES as usize);
         (&file).take(JOURNAL_BYTES).read_to_end(&mut bytes)?;
         let journal = Self {
             file,
