@@ -12,7 +12,7 @@ use crate::{
     error::{ClusterError, Error, io_error},
     events::Event,
     layout::{Cluster, DataDir},
-    protocol::{Reply, Request},
+    protocol::{AwaitedState, Reply, Request},
     report::Report,
     seen_calls::{MAX_CALLS, SeenCall},
 };
@@ -97,6 +97,20 @@ pub async fn report(dir: &DataDir) -> Result<Report, Error> {
     match request(dir, &Request::Status).await? {
         Reply::Status(report) => Ok(report),
         other => Err(ClusterError::UnexpectedReply(format!("{other:?}")).into()),
+    }
+}
+
+/// Like [`report`], but first waits a short time for every node to reach `state`.
+pub(crate) async fn report_when(dir: &DataDir, state: AwaitedState) -> Result<Report, Error> {
+    notify(dir, &Request::AwaitNodes { state }).await?;
+    report(dir).await
+}
+
+/// Sends a request that only saves time, and that the supervisor of an earlier release refuses.
+pub(crate) async fn notify(dir: &DataDir, optional: &Request) -> Result<(), Error> {
+    match request(dir, optional).await {
+        Ok(_) | Err(Error::Cluster(ClusterError::SupervisorRefused(_))) => Ok(()),
+        Err(error) => Err(error),
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{
     links::{LinkFault, Sides, Way},
     node_key::NodeKey,
     operator::LocalOperator,
-    protocol::{Reply, Request},
+    protocol::{AwaitedState, Reply, Request},
     readiness::readiness,
     target::{Selector, Side, Target},
 };
@@ -129,7 +129,7 @@ pub async fn start_all(dir: &DataDir, wait: Duration) -> Result<(), Error> {
     let until = Instant::now() + wait;
     let mut asked_at = Instant::now();
     loop {
-        let mut report = control::report(dir).await?;
+        let mut report = control::report_when(dir, AwaitedState::Ready).await?;
         if asked_at.elapsed() > Duration::from_secs(1) {
             asked_at = Instant::now();
             let status = crate::status::collect(dir, &report).await?;

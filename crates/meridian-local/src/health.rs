@@ -12,12 +12,13 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::{layout::Cluster, node_key::NodeKey, probe::Probe};
+use crate::{layout::Cluster, node_key::NodeKey, probe::Probe, protocol::AwaitedState};
 
 /// Between two probes of a node that is not ready.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// The same shortly after a node was started, when somebody is waiting for it.
-const STARTING_INTERVAL: Duration = Duration::from_millis(20);
+/// The same shortly after a node was started, when somebody is waiting for it. It is multiplied by
+/// the number of nodes that are not ready, because probes compete with them for the processor.
+const STARTING_INTERVAL: Duration = Duration::from_millis(5);
 const STARTING_PERIOD: Duration = Duration::from_secs(2);
 /// Between two probes of one that is: what ends or refuses connections is noticed without them.
 const STEADY_INTERVAL: Duration = Duration::from_millis(500);
@@ -101,6 +102,30 @@ impl HealthTable {
         self.nodes().get(node).map(watch::Sender::subscribe)
     }
 
+    /// Returns once each node has been in `state`.
+    pub(crate) async fn until_all(&self, state: AwaitedState) {
+        let nodes: Vec<_> = self
+            .nodes()
+            .values()
+            .map(watch::Sender::subscribe)
+            .collect();
+        for mut node in nodes {
+            let reached = node.wait_for(|health| match state {
+                AwaitedState::Ready => health.ready,
+                AwaitedState::Lost => health.is_lost(),
+            });
+            // An error means that the node was removed.
+            drop(reached.await);
+        }
+    }
+
+    fn starting_interval(&self) -> Duration {
+        let nodes = self.nodes();
+        let starting = nodes.values().filter(|health| !health.borrow().ready);
+        let total: Duration = starting.map(|_| STARTING_INTERVAL).sum();
+        total.clamp(STARTING_INTERVAL, INTERVAL)
+    }
+
     fn nodes(&self) -> RwLockReadGuard<'_, BTreeMap<NodeKey, watch::Sender<Health>>> {
         self.nodes.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -158,7 +183,7 @@ pub async fn watch_node(probe: Probe, node: NodeKey, address: SocketAddr, table:
         let start = started.borrow_and_update().get(&node).copied();
         let is_starting = start.is_some_and(|start| start.elapsed() < STARTING_PERIOD);
         match is_starting && !health.borrow().ready {
-            true => sleep(STARTING_INTERVAL).await,
+            true => sleep(table.starting_interval()).await,
             false => drop(timeout(INTERVAL, started.changed()).await),
         }
     }

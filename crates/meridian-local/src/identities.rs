@@ -4,7 +4,10 @@
 
 use futures::future::join_all;
 use kms_admin::{OperatorError, operator::Operator};
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use crate::{
     control,
@@ -20,18 +23,42 @@ const POLL: Duration = Duration::from_millis(50);
 pub async fn everywhere(dir: &DataDir, cluster: &Cluster, limit: Duration) -> Result<(), Error> {
     let operator = Operator::of_cluster(dir)?;
     let until = Instant::now() + limit;
-    loop {
-        let asked = cluster
-            .data_regions()
-            .map(|region| missing(&operator, region));
-        let missing: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
-        if missing.is_empty() {
-            return Ok(());
+    // One at a time: polling all Regions would take processor time from those that are joining.
+    for region in cluster.data_regions() {
+        while Instant::now() <= until && missing(&operator, region).await.is_some() {
+            tokio::time::sleep(POLL).await;
         }
-        if Instant::now() > until {
-            let seconds = limit.as_secs();
-            let regions = missing.join(", ");
-            return Err(OperatorError::NoIdentities { seconds, regions }.into());
+    }
+    if Instant::now() <= until {
+        return Ok(());
+    }
+    let asked = cluster
+        .data_regions()
+        .map(|region| missing(&operator, region));
+    let missing: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let seconds = limit.as_secs();
+    let regions = missing.join(", ");
+    Err(OperatorError::NoIdentities { seconds, regions }.into())
+}
+
+/// Waits at most `limit` until the nodes of the data Regions have the same IAM changes.
+pub(crate) async fn await_replication(dir: &DataDir, limit: Duration) -> Result<(), Error> {
+    let cluster = Cluster::open(dir)?;
+    let operator = Operator::of_cluster(dir)?;
+    let nodes = cluster.data_regions().flat_map(|region| &region.nodes);
+    let addresses: Vec<_> = nodes.map(|node| node.cluster().to_string()).collect();
+    let until = Instant::now() + limit;
+    loop {
+        let views = join_all(addresses.iter().map(|address| operator.status(address))).await;
+        let sequences: BTreeSet<_> = views
+            .into_iter()
+            .map(|view| Some(view.ok()?.identity.sequence))
+            .collect();
+        if sequences.len() == 1 || Instant::now() > until {
+            return Ok(());
         }
         tokio::time::sleep(POLL).await;
     }

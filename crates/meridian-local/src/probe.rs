@@ -1,12 +1,15 @@
-//! A small HTTP client for `GET /ready`. Follows nothing, retries nothing, reads no body.
+//! A small HTTP client for `GET /ready` and `GET /metrics`. Follows nothing and retries nothing.
 
 use bytes::Bytes;
-use http_body_util::Empty;
+use http_body_util::{BodyExt, Empty, Limited};
 use hyper_util::{
     client::legacy::{Client, connect::HttpConnector},
     rt::TokioExecutor,
 };
 use std::{net::SocketAddr, time::Duration};
+
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_METRICS_BYTES: usize = 4 << 20;
 
 /// Asks nodes whether they serve.
 #[derive(Debug, Clone)]
@@ -35,5 +38,21 @@ impl Probe {
             .ok()?
             .ok()?;
         Some(answer.status() == http::StatusCode::OK)
+    }
+
+    /// Returns a counter without labels, or `None` if the node does not report it in time.
+    pub(crate) async fn counter(&self, address: SocketAddr, name: &str) -> Option<u64> {
+        let read = async {
+            let uri = format!("http://{address}/metrics").parse().ok()?;
+            let body = self.0.get(uri).await.ok()?.into_body();
+            let page = Limited::new(body, MAX_METRICS_BYTES)
+                .collect()
+                .await
+                .ok()?
+                .to_bytes();
+            let mut lines = str::from_utf8(&page).ok()?.lines();
+            lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+        };
+        tokio::time::timeout(METRICS_TIMEOUT, read).await.ok()?
     }
 }

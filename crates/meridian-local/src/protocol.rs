@@ -60,6 +60,15 @@ pub enum Request {
     AwaitServices,
     /// Lets the health routes of a drop-in report success, now that it has the keys of its seed.
     NoteSeeded,
+    /// Responds once every node is in this state, or after a short time.
+    AwaitNodes {
+        /// The state.
+        state: AwaitedState,
+    },
+    /// The nodes have ended, and their files equal the snapshot.
+    MarkSnapshot,
+    /// What the supervisor has seen since then.
+    SinceSnapshot,
     /// Empties the emulator.
     ResetEmulator,
     /// Makes AWS services forget the data keys that they have cached.
@@ -90,6 +99,16 @@ pub enum Request {
     Down,
 }
 
+/// The state of nodes that [`Request::AwaitNodes`] waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum AwaitedState {
+    /// They serve.
+    Ready,
+    /// They have ended, or do not respond.
+    Lost,
+}
+
 /// What the supervisor answers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "result", rename_all = "kebab-case")]
@@ -110,6 +129,11 @@ pub enum Reply {
     Faults {
         /// Oldest first.
         faults: Vec<FaultRecord>,
+    },
+    /// The answer to [`Request::SinceSnapshot`].
+    SinceSnapshot {
+        /// There was no fault, and every node was started once and serves.
+        is_undisturbed: bool,
     },
     /// It is done.
     Done,

@@ -3,6 +3,8 @@
 //! Both kill the nodes, copy their directories and start them again, while the gateway keeps its
 //! port. The server has no part in this, so a production node cannot be reset.
 
+mod changes;
+
 use kms_os::file::{private_dir, rename};
 use kms_types::Region;
 use std::{
@@ -15,18 +17,19 @@ use tokio::time::sleep;
 use crate::{
     control,
     error::{Error, SnapshotError, io_error},
-    faults,
+    faults, identities,
     layout::{Cluster, DataDir},
     mirror::mirror_except,
     node_fault::NodeFault,
     node_key::NodeKey,
-    protocol::{Action, Request},
+    protocol::{Action, AwaitedState, Request},
     regions,
 };
 
 /// Up to this size, Regions that were added on demand survive a reset. Each one slows it down.
 const MAX_KEPT_REGIONS: usize = 6;
 const TIMEOUT: Duration = Duration::from_secs(120);
+const REPLICATION_WAIT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Replaces the snapshot with the cluster's present data.
@@ -43,6 +46,20 @@ pub fn exists(dir: &DataDir) -> bool {
 /// Returns the cluster to its snapshot, without faults and with an empty list of calls.
 pub async fn reset(dir: &DataDir) -> Result<(), Error> {
     let _lock = lock_layout(dir).await?;
+    reset_locked(dir).await?;
+    if Cluster::open(dir)?.serving.emulator.drop_in {
+        control::request(dir, &Request::ResetEmulator).await?;
+    }
+    Ok(())
+}
+
+/// Like [`reset`], for a caller that resets the emulator itself.
+pub async fn reset_without_emulator(dir: &DataDir) -> Result<(), Error> {
+    let _lock = lock_layout(dir).await?;
+    reset_locked(dir).await
+}
+
+async fn reset_locked(dir: &DataDir) -> Result<(), Error> {
     let saved_dir = DataDir::new(&dir.snapshot())?;
     let saved = Cluster::load(&saved_dir)?.ok_or(SnapshotError::Missing)?;
     let cluster = Cluster::open(dir)?;
@@ -57,6 +74,10 @@ pub async fn reset(dir: &DataDir) -> Result<(), Error> {
         // Mirroring a missing copy would delete the Region.
         let copy = saved_dir.region(&region.name);
         fs::metadata(&copy).map_err(io_error("read", &copy))?;
+    }
+    let evidence = changes::Evidence::collect(dir, &saved_dir, &cluster).await;
+    if !evidence.needs_restart() {
+        return clear_gateway(dir, &cluster).await;
     }
     faults::mend(dir, None).await?;
     kill_nodes(dir).await?;
@@ -75,10 +96,8 @@ pub async fn reset(dir: &DataDir) -> Result<(), Error> {
         .iter()
         .try_for_each(|name| remove(&dir.region(name)))?;
     copy_regions(&saved, &saved_dir, dir)?;
-    control::request(dir, &Request::ClearCalls).await?;
-    if cluster.serving.services.is_some() {
-        control::request(dir, &Request::ClearServiceCaches).await?;
-    }
+    control::notify(dir, &Request::MarkSnapshot).await?;
+    clear_gateway(dir, &cluster).await?;
     faults::start_all(dir, TIMEOUT).await?;
     if cluster.serving.has_any_region()
         && !added.is_empty()
@@ -89,8 +108,13 @@ pub async fn reset(dir: &DataDir) -> Result<(), Error> {
         }
         save_locked(dir).await?;
     }
-    if cluster.serving.emulator.drop_in {
-        control::request(dir, &Request::ResetEmulator).await?;
+    Ok(())
+}
+
+async fn clear_gateway(dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
+    control::request(dir, &Request::ClearCalls).await?;
+    if cluster.serving.services.is_some() {
+        control::request(dir, &Request::ClearServiceCaches).await?;
     }
     Ok(())
 }
@@ -131,9 +155,14 @@ async fn save_locked(dir: &DataDir) -> Result<(), Error> {
     {
         return Err(SnapshotError::NotServing.into());
     }
+    // Otherwise a Region would wait for the missing changes again after every reset.
+    identities::await_replication(dir, REPLICATION_WAIT).await?;
     // Every change that the nodes have acknowledged is on the disk.
     kill_nodes(dir).await?;
     let copied = replace_snapshot(dir);
+    if copied.is_ok() {
+        control::notify(dir, &Request::MarkSnapshot).await?;
+    }
     faults::start_all(dir, TIMEOUT).await.and(copied)
 }
 
@@ -189,7 +218,11 @@ async fn kill_nodes(dir: &DataDir) -> Result<(), Error> {
     )
     .await?;
     let deadline = Instant::now() + TIMEOUT;
-    while control::report(dir).await?.processes > 0 {
+    while control::report_when(dir, AwaitedState::Lost)
+        .await?
+        .processes
+        > 0
+    {
         if Instant::now() > deadline {
             return Err(SnapshotError::NodesStay.into());
         }

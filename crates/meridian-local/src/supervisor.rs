@@ -40,9 +40,15 @@ use slot::{RESTART_AFTER, Slot, how_it_ended};
 /// How long a node may take to stop before it is killed: longer than it waits for the calls that it
 /// has and for a successor.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+/// A client that waits for nodes checks this often whether one has failed instead.
+const AWAIT_TIMEOUT: Duration = Duration::from_millis(200);
 const RESTART_AFTER_MOST: Duration = Duration::from_secs(8);
 /// A node that ran this long was started well: the next restart begins again with the short delay.
 const SETTLED: Duration = Duration::from_secs(30);
+/// From one node to another: both sides of a connection, and of one that replaces it.
+const OPEN_FILES_PER_LINK: u64 = 4;
+/// For clients, logs and listeners.
+const OTHER_OPEN_FILES: u64 = 700;
 
 /// Whether nodes that die by themselves are started again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,6 +92,8 @@ pub struct Supervisor {
     /// Counts processes. A node that comes back under its old name must not be taken for the one
     /// that was.
     generations: u64,
+    /// The value of `generations` once every node has started from the snapshot. A fault clears it.
+    snapshot_generations: Option<u64>,
     events: mpsc::UnboundedSender<Event>,
     stop: CancellationToken,
 }
@@ -119,6 +127,7 @@ impl Supervisor {
             nodes,
             faults: Vec::new(),
             generations,
+            snapshot_generations: None,
             events,
             stop,
         }
@@ -126,6 +135,7 @@ impl Supervisor {
 
     /// Starts every node.
     pub fn start_all(&mut self) -> Result<(), Error> {
+        self.reserve_open_files();
         let keys: Vec<NodeKey> = self.nodes.keys().cloned().collect();
         keys.iter().try_for_each(|key| self.start(key))
     }
@@ -137,6 +147,20 @@ impl Supervisor {
             self.handle(event);
         }
         self.stop_all(&mut inbox).await;
+    }
+
+    /// Every connection between two nodes passes through this process. The limit is raised only as
+    /// far as needed, because the programs under test inherit it.
+    fn reserve_open_files(&self) {
+        let wanted = OTHER_OPEN_FILES + OPEN_FILES_PER_LINK * (self.nodes.len() as u64).pow(2);
+        let limit = kms_os::platform::raise_open_file_limit(wanted);
+        if limit < wanted {
+            tracing::warn!(
+                limit,
+                wanted,
+                "the cluster may run out of open files; raise `ulimit -Hn`, or use --direct"
+            );
+        }
     }
 
     fn handle(&mut self, event: Event) {
@@ -156,6 +180,13 @@ impl Supervisor {
                         Ok(()) => Reply::Done,
                         Err(message) => Reply::Refused { message },
                     });
+                });
+            }
+            Event::Request(Request::AwaitNodes { state }, answer) => {
+                let health = self.health.clone();
+                tokio::spawn(async move {
+                    let _ = tokio::time::timeout(AWAIT_TIMEOUT, health.until_all(state)).await;
+                    let _ = answer.send(Reply::Done);
                 });
             }
             Event::Request(request, answer) => {
@@ -191,6 +222,19 @@ impl Supervisor {
                 }
                 Reply::Done
             }
+            // `handle` does the waiting.
+            Request::AwaitNodes { .. } => Reply::Done,
+            Request::MarkSnapshot => {
+                let is_clean = self.nodes.values().all(|slot| slot.process.is_none())
+                    && self.active_faults().is_empty();
+                self.snapshot_generations =
+                    is_clean.then(|| self.generations + self.nodes.len() as u64);
+                Reply::Done
+            }
+            Request::SinceSnapshot => Reply::SinceSnapshot {
+                is_undisturbed: self.snapshot_generations == Some(self.generations)
+                    && self.report().serves(),
+            },
             Request::ClearServiceCaches => {
                 if let Some(front) = self.gateway.services.get() {
                     front.clear_caches();

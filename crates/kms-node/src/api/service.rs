@@ -261,6 +261,7 @@ impl Service {
 
 impl KmsService for Service {
     fn admit(self: Arc<Self>) -> Reply<'static, Result<Box<dyn Admission>, Error>> {
+        self.calls.note_received();
         let mut trace = RequestTrace::begin(self.traces.is_some());
         Box::pin(async move {
             let view = self.serving_view().await?;

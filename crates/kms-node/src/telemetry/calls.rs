@@ -4,7 +4,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -16,7 +19,10 @@ pub(crate) const BOUNDS_S: [f64; 12] = [
 
 /// The calls of one node since its start.
 #[derive(Debug, Default)]
-pub(crate) struct Calls(Mutex<BTreeMap<&'static str, Figures>>);
+pub(crate) struct Calls {
+    operations: Mutex<BTreeMap<&'static str, Figures>>,
+    received: AtomicU64,
+}
 
 /// Those of one operation.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -32,6 +38,15 @@ pub(crate) struct Figures {
 }
 
 impl Calls {
+    /// Counts a request before it can have any effect.
+    pub(crate) fn note_received(&self) {
+        self.received.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn received(&self) -> u64 {
+        self.received.load(Ordering::Relaxed)
+    }
+
     /// Counts a call that was decided and recorded.
     pub(crate) fn answered(
         &self,
@@ -66,7 +81,9 @@ impl Calls {
     }
 
     fn operations(&self) -> MutexGuard<'_, BTreeMap<&'static str, Figures>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.operations
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

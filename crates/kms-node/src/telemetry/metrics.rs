@@ -59,6 +59,10 @@ impl Metrics {
             "Enabled keys with a bound that this node refuses, because it has no recent lease.",
             whole(restricted.lease_expired.len() as u64),
         );
+        let name = "meridian_requests_received_total";
+        let help = "API requests that reached authentication, including those still in progress.";
+        page.family(name, Kind::Counter, help);
+        page.sample(name, &[], whole(self.calls.received()));
         calls(&mut page, &self.calls.figures());
         unidentified(&mut page, &self.unidentified.tallies());
         if let Some(traces) = &self.traces {

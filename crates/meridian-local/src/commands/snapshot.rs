@@ -10,7 +10,7 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian local snapshot                 after the keys that all tests share are created
   meridian local reset --confirm local    between two tests
 
-The nodes restart both times, and the endpoint stays the same.
+The nodes restart, unless a reset finds nothing to undo. The endpoint stays the same.
 MERIDIAN_LOCAL_ASSUME_YES=1 accepts the loss of keys without --confirm.";
 
 /// Flags of `local snapshot`.

@@ -98,17 +98,11 @@ impl Gateway {
         &self,
         request: &protocol::Request,
     ) -> Option<BoxFuture<'static, Result<(), String>>> {
-        use protocol::Request::{AwaitServices, CheckServiceKeys, Fault, Inject, ResetEmulator};
+        use protocol::Request::{AwaitServices, CheckServiceKeys, ResetEmulator};
         if matches!(request, AwaitServices) && self.placeholders.is_some() {
             return Some(self.restarting.clone().read_owned().map(|_| Ok(())).boxed());
         }
         let front = self.services.get()?.clone();
-        if matches!(
-            request,
-            CheckServiceKeys { .. } | Fault { .. } | Inject { .. }
-        ) {
-            front.note_change();
-        }
         Some(match request {
             CheckServiceKeys { regions } => front.check_keys(regions.clone()),
             ResetEmulator => front
@@ -178,6 +172,9 @@ impl Gateway {
             caller: call.caller(),
             body: &[],
         });
+        // The front does not see operators or direct requests to nodes. So if this is a reset, it
+        // must reach the cluster, which checks for changes itself.
+        front.note_change();
         let served = call.clone().run();
         let Some(fault) = fault else {
             return Ok(served.await);
@@ -251,7 +248,9 @@ impl meridian_services::Cluster for GatewayLink {
         Box::pin(async move {
             let gateway = self.gateway.upgrade().ok_or(io::ErrorKind::NotConnected)?;
             let _held = gateway.restarting.write().await;
-            snapshot::reset(&self.dir).await.map_err(io::Error::other)
+            snapshot::reset_without_emulator(&self.dir)
+                .await
+                .map_err(io::Error::other)
         })
     }
 }

@@ -5,6 +5,7 @@
 
 use kms_os::{error::explain, span::whole_ms, system::OsEntropy};
 use kms_types::Entropy;
+use std::collections::BTreeSet;
 
 use super::Supervisor;
 use crate::{
@@ -80,6 +81,7 @@ impl Supervisor {
         if is_full && oldest_ended.is_none() && !fault.is_repair() {
             return Err(FaultRefusal::TooMany);
         }
+        self.snapshot_generations = None;
         self.carry_out(fault, &listed.meter)?;
         let record = listed.record();
         if !fault.is_repair() {
@@ -231,7 +233,7 @@ impl Supervisor {
             .try_for_each(|node| self.fault(Action::Start, node))
     }
 
-    fn note_ended_faults(&self) {
+    pub(super) fn active_faults(&self) -> BTreeSet<FaultId> {
         let mut active = self.links.active();
         active.extend(self.gateway.call_faults.active());
         for slot in self.nodes.values() {
@@ -242,6 +244,11 @@ impl Supervisor {
                     .chain(slot.process_fault),
             );
         }
+        active
+    }
+
+    fn note_ended_faults(&self) {
+        let active = self.active_faults();
         for ListedFault { meter, .. } in &self.faults {
             if !active.contains(&meter.id()) {
                 meter.end_at(meter.age());

@@ -74,6 +74,7 @@ impl Supervisor {
             self.attendants
                 .of_region(&plan.name, self.gateway.clone().serve(door));
         }
+        self.reserve_open_files();
         self.apply_faults()?;
         // Last, when everything around the nodes is there.
         added.iter().try_for_each(|node| self.start(node))
