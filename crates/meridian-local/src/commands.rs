@@ -96,6 +96,7 @@ pub enum LocalCommand {
 const UP_EXAMPLES: &str = "Examples:
   meridian local up                                      three Regions of three nodes, until Ctrl-C
   meridian local up --detach                             the same in the background
+  meridian local up --all-regions                        AWS's 17 default Regions, of one node each
   meridian local up --regions us-east-1,eu-west-1 --witness --nodes 1
   meridian local up --data-dir /tmp/kms --port 7600      ports 7600, 7601, ...
   meridian local up --listen 0.0.0.0                     for containers: `meridian local env --host host.docker.internal`

@@ -126,8 +126,8 @@ pub enum SpecError {
     #[error("a cluster needs at least one Region of at least one node")]
     Empty,
     /// More than one machine should carry.
-    #[error("a local cluster has at most 16 Regions of 9 nodes")]
-    TooLarge,
+    #[error("a local cluster has at most {0} Regions of {1} nodes")]
+    TooLarge(usize, NodeId),
     /// Some Regions have a number of nodes, others none.
     #[error("give one number of nodes for all Regions, or one for each of the {0}: --nodes 3,1,1")]
     NodeCounts(usize),

@@ -50,6 +50,7 @@ pub mod process;
 pub mod protocol;
 pub mod readiness;
 pub mod recording;
+pub mod region_notes;
 pub mod regions;
 pub mod replica_check;
 pub mod report;

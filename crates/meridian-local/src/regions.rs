@@ -29,12 +29,12 @@ use crate::{
     node_key::NodeKey,
     operator::LocalOperator,
     protocol::Request,
+    spec::{MAX_REGIONS, warn_if_large},
 };
 
 const POLL: Duration = Duration::from_millis(25);
 /// Processes are killed, not asked.
 const END_TIMEOUT: Duration = Duration::from_secs(20);
-const MOST_REGIONS: usize = 16;
 
 /// A Region that is to come in.
 pub struct Newcomer {
@@ -64,11 +64,12 @@ pub async fn let_in(dir: &DataDir, newcomer: Newcomer) -> Result<RegionPlan, Err
     if cluster.region(&region).is_some() {
         return Err(RegionError::Exists(region).into());
     }
-    if cluster.regions.len() >= MOST_REGIONS {
-        return Err(RegionError::TooMany(MOST_REGIONS).into());
+    if cluster.regions.len() >= MAX_REGIONS {
+        return Err(RegionError::TooMany(MAX_REGIONS).into());
     }
     // Only a cluster that runs can be asked.
     control::report(dir).await?;
+    warn_if_large(cluster.data_regions().count() + usize::from(role == Role::Data));
     // An invitation can be agreed on although its answer was lost. With other keys than those the
     // Regions would have let in one whose key nobody has (ADR 0016).
     let plan = match prepared(dir, &region)? {

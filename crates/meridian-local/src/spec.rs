@@ -6,11 +6,31 @@ use kms_types::{NodeId, Region};
 use crate::{emulator_flags::EmulatorArgs, error::SpecError};
 
 /// One machine should not be asked for more.
-const MOST_REGIONS: usize = 16;
-/// See [`MOST_REGIONS`].
+pub(crate) const MAX_REGIONS: usize = 36;
+/// See [`MAX_REGIONS`].
 pub(crate) const MOST_NODES: NodeId = 9;
 
 const REGIONS: [&str; 3] = ["us-east-1", "eu-west-1", "ap-southeast-2"];
+/// The Regions that AWS enables in every account: those launched before 20 March 2019.
+const AWS_DEFAULT_REGIONS: [&str; 17] = [
+    "us-east-1",
+    "us-east-2",
+    "us-west-1",
+    "us-west-2",
+    "ca-central-1",
+    "sa-east-1",
+    "eu-west-1",
+    "eu-west-2",
+    "eu-west-3",
+    "eu-central-1",
+    "eu-north-1",
+    "ap-south-1",
+    "ap-northeast-1",
+    "ap-northeast-2",
+    "ap-northeast-3",
+    "ap-southeast-1",
+    "ap-southeast-2",
+];
 /// Nodes of a data Region, unless somebody says otherwise: one may fail.
 pub const NODES: NodeId = 3;
 
@@ -52,8 +72,8 @@ impl ClusterSpec {
         if self.regions.is_empty() || self.nodes.is_empty() || self.nodes.contains(&0) {
             return Err(SpecError::Empty);
         }
-        if self.regions.len() > MOST_REGIONS || self.nodes.iter().any(|nodes| *nodes > MOST_NODES) {
-            return Err(SpecError::TooLarge);
+        if self.regions.len() > MAX_REGIONS || self.nodes.iter().any(|nodes| *nodes > MOST_NODES) {
+            return Err(SpecError::TooLarge(MAX_REGIONS, MOST_NODES));
         }
         if ![1, self.regions.len()].contains(&self.nodes.len()) {
             return Err(SpecError::NodeCounts(self.regions.len()));
@@ -79,5 +99,54 @@ impl ClusterSpec {
         let nodes = u16::try_from(self.sizes().sum::<NodeId>()).unwrap_or(u16::MAX);
         let witness = if self.witness.is_some() { 2 } else { 0 };
         1 + regions + 2 * nodes + witness
+    }
+}
+
+pub(crate) fn aws_default_regions() -> Vec<Region> {
+    let names = AWS_DEFAULT_REGIONS.iter();
+    names.filter_map(|name| name.parse().ok()).collect()
+}
+
+pub(crate) fn warn_if_large(data_regions: usize) {
+    if let Some(warning) = size_warning(data_regions) {
+        kms_os::say_err!("meridian: warning: {warning}");
+    }
+}
+
+fn size_warning(data_regions: usize) -> Option<String> {
+    (data_regions > AWS_DEFAULT_REGIONS.len()).then(|| {
+        format!(
+            "{data_regions} Regions may overload this machine, because each connects to all \
+             others; if they do not start in time, raise --wait"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn more_than_17_regions_get_a_warning_and_more_than_36_an_error() {
+        for (count, is_warned, is_valid) in [
+            (17, false, true),
+            (18, true, true),
+            (36, true, true),
+            (37, true, false),
+        ] {
+            let more = ('a'..='z').map(|it| format!("x{it}-east-1").parse().unwrap());
+            let regions = aws_default_regions()
+                .into_iter()
+                .chain(more)
+                .take(count)
+                .collect();
+            let spec = ClusterSpec {
+                regions,
+                ..ClusterSpec::default()
+            };
+            assert_eq!(spec.check().is_ok(), is_valid, "{count}");
+            assert_eq!(size_warning(count).is_some(), is_warned, "{count}");
+        }
+        assert_eq!(aws_default_regions().len(), 17);
     }
 }

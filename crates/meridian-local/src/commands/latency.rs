@@ -73,9 +73,21 @@ pub(super) async fn apply(dir: &DataDir, wanted: &LatencyArgs) -> Result<Vec<Str
         return Ok(Vec::new());
     };
     let mut lines = Vec::new();
-    for (line, fault) in faults(&matrix, &Cluster::open(dir)?)? {
+    let cluster = Cluster::open(dir)?;
+    for (line, fault) in faults(&matrix, &cluster)? {
         inject(dir, fault, None).await?;
         lines.push(line);
+    }
+    let names = cluster.regions.iter().map(|region| &region.name);
+    let missing =
+        names.filter(|name| !matrix.pairs().iter().any(|(a, b, _)| [a, b].contains(name)));
+    let missing: Vec<&str> = missing.map(Region::as_str).collect();
+    if wanted.preset.is_some() && !missing.is_empty() {
+        kms_os::say_err!(
+            "meridian: warning: the preset has no times for {}; set them with \
+             `meridian local latency FILE`",
+            missing.join(", ")
+        );
     }
     Ok(lines)
 }

@@ -5,7 +5,10 @@ use kms_os::table::{Align::Left, Table};
 use meridian_services::ServicesReport;
 use std::fmt::Write;
 
-use crate::status::{ClusterStatus, NodeStatus, RegionStatus};
+use crate::{
+    region_notes::{self, MAX_DETAILED_REGIONS},
+    status::{ClusterStatus, NodeStatus, RegionStatus},
+};
 
 /// The whole status, some 80 columns wide.
 pub(super) fn render(status: &ClusterStatus) -> String {
@@ -18,10 +21,13 @@ pub(super) fn render(status: &ClusterStatus) -> String {
     if let Some(console) = &status.console {
         let _ = writeln!(text, "console    {console}");
     }
-    status
-        .regions
-        .iter()
-        .for_each(|region| render_region(&mut text, region));
+    if status.regions.len() > MAX_DETAILED_REGIONS {
+        render_overview(&mut text, &status.regions);
+    } else {
+        for region in &status.regions {
+            render_region(&mut text, region);
+        }
+    }
     if let Some(services) = &status.services {
         render_services(&mut text, services);
     }
@@ -47,6 +53,72 @@ fn render_services(text: &mut String, services: &ServicesReport) {
             let _ = writeln!(text, "  {count:>8}  {name}");
         }
     }
+}
+
+/// One line for each Region, because the details grow with the square of their number.
+fn render_overview(text: &mut String, regions: &[RegionStatus]) {
+    let mut table = Table::new("", &[Left]);
+    table.row([
+        "REGION",
+        "AVAILABILITY",
+        "NODES",
+        "LEADER",
+        "KEYS",
+        "PEERS IN SYNC",
+        "ENDPOINT",
+    ]);
+    for region in regions {
+        let ready = region.nodes.iter().filter(|node| node.ready).count();
+        let in_sync = region.peers.iter().filter(|peer| peer.lag == Some(0));
+        table.row([
+            region.name.clone(),
+            region.availability.as_str().to_owned(),
+            format!("{ready} of {}", region.nodes.len()),
+            number(region.leader),
+            number(region.keys),
+            match region.peers.len() {
+                0 => number(None),
+                all => format!("{} of {all}", in_sync.count()),
+            },
+            region.endpoint.as_deref().unwrap_or("no API").to_owned(),
+        ]);
+    }
+    let notes: Vec<_> = regions
+        .iter()
+        .map(|region| (region.name.as_str(), notes(region)))
+        .collect();
+    let _ = write!(text, "\n{table}{}", region_notes::render(&notes));
+}
+
+fn notes(region: &RegionStatus) -> Vec<String> {
+    let mut notes: Vec<String> = region
+        .alarms
+        .iter()
+        .map(|alarm| format!("alarm: {alarm}"))
+        .collect();
+    for node in &region.nodes {
+        if !node.ready {
+            notes.push(format!("node {}: {}, not ready", node.id, node.process));
+        }
+        if node.restarts > 0 {
+            notes.push(format!("node {}: {} restarts", node.id, node.restarts));
+        }
+    }
+    for peer in &region.peers {
+        let name = &peer.region;
+        notes.extend(
+            peer.alarms
+                .iter()
+                .map(|alarm| format!("alarm about {name}: {alarm}")),
+        );
+        if peer.rotations_waiting > 0 {
+            notes.push(format!(
+                "rotations blocked by {name}: {}",
+                peer.rotations_waiting
+            ));
+        }
+    }
+    notes
 }
 
 fn render_region(text: &mut String, region: &RegionStatus) {
@@ -151,4 +223,38 @@ fn render_peer(text: &mut String, peer: &PeerView) {
 
 fn number(value: Option<u64>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kms_types::Region;
+
+    #[test]
+    fn seventeen_regions_with_a_common_alarm_fit_on_one_screen() {
+        let region = |name: &Region| RegionStatus {
+            name: name.to_string(),
+            role: kms_admin::node_file::Role::Data,
+            endpoint: Some("http://127.0.0.1:10000".into()),
+            availability: kms_types::Availability::Degraded,
+            alarms: vec!["a peer is silent".into()],
+            leader: Some(1),
+            term: None,
+            applied: None,
+            members: vec![1],
+            keys: Some(1_000_000),
+            peers: Vec::new(),
+            nodes: Vec::new(),
+        };
+        let regions: Vec<_> = crate::spec::aws_default_regions()
+            .iter()
+            .map(region)
+            .collect();
+        let mut text = String::new();
+        render_overview(&mut text, &regions);
+        assert!(text.lines().count() <= 24, "{text}");
+        assert!(text.lines().all(|line| line.len() <= 100), "{text}");
+        assert_eq!(text.matches("degraded").count(), 17);
+        assert_eq!(text.matches("a peer is silent").count(), 1);
+    }
 }

@@ -38,7 +38,7 @@ use crate::{
     readiness::readiness,
     running::{self, Running, is_supervised, own_program},
     seed::Seed,
-    spec::ClusterSpec,
+    spec::{ClusterSpec, aws_default_regions, warn_if_large},
     supervisor::Restart,
 };
 
@@ -92,8 +92,11 @@ pub(super) struct ShapeArgs {
     /// us-east-1,eu-west-1,ap-southeast-2].
     #[arg(long, value_delimiter = ',', value_name = "REGION,...")]
     pub regions: Vec<Region>,
+    /// Start the 17 Regions that AWS enables in a new account.
+    #[arg(long, conflicts_with = "regions")]
+    pub all_regions: bool,
     /// Nodes per data Region of a new cluster; or a number for each, `3,1,1` [default: 3].
-    /// With --drop-in or --emulator, the default is 1.
+    /// With --all-regions, --drop-in or --emulator, the default is 1.
     #[arg(long, value_delimiter = ',', value_name = "NODES")]
     pub nodes: Vec<NodeId>,
     /// Add a witness Region: one node that votes between Regions and holds no key material.
@@ -115,19 +118,23 @@ pub(super) struct ShapeArgs {
 const WITNESS: &str = "eu-central-1";
 
 impl ShapeArgs {
+    fn named_regions(&self) -> Option<Vec<Region>> {
+        match self.all_regions {
+            true => Some(aws_default_regions()),
+            false => (!self.regions.is_empty()).then(|| self.regions.clone()),
+        }
+    }
+
     /// The cluster that the flags describe.
     fn spec(&self, services: &EmulatorArgs) -> ClusterSpec {
         let default = ClusterSpec::default();
         ClusterSpec {
-            regions: if self.regions.is_empty() {
-                default.regions
-            } else {
-                self.regions.clone()
-            },
+            regions: self.named_regions().unwrap_or(default.regions),
             witness: self.witness.clone(),
             nodes: match self.nodes[..] {
                 // A reset restarts every node.
                 [] if services.is_drop_in() => vec![1],
+                [] if self.all_regions => vec![1],
                 [] => default.nodes,
                 _ => self.nodes.clone(),
             },
@@ -154,8 +161,10 @@ impl ShapeArgs {
             return differs(format!("account {account}"), asked.to_string());
         }
         let names: Vec<&Region> = cluster.data_regions().map(|r| &r.name).collect();
-        if !self.regions.is_empty() && self.regions.iter().collect::<Vec<_>>() != names {
-            return differs(format!("Regions {}", join(names)), join(&self.regions));
+        if let Some(asked) = self.named_regions()
+            && asked.iter().collect::<Vec<_>>() != names
+        {
+            return differs(format!("Regions {}", join(names)), join(&asked));
         }
         let sizes = cluster.data_regions().map(|region| region.nodes.len());
         let differ = |(size, asked): &(usize, NodeId)| usize::try_from(*asked) != Ok(*size);
@@ -249,6 +258,7 @@ pub(super) async fn run(args: &UpArgs) -> Result<(), Error> {
     args.interfaces.check()?;
     let cluster = open(&dir, &args.shape, &args.serving)?;
     args.latency.check(&cluster)?;
+    warn_if_large(cluster.data_regions().count());
     serving::warn_if_trusting(&cluster);
     if args.detach {
         return detach(&dir, &cluster, age, args).await;
@@ -526,4 +536,26 @@ pub(super) async fn supervise(args: &SuperviseArgs) -> Result<(), Error> {
 /// Leaves the lock to the kernel, which releases it when this process is gone.
 fn release_at_exit(lock: File) {
     std::mem::forget(lock);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::FromArgMatches;
+
+    #[test]
+    fn all_regions_have_one_node_each_unless_nodes_says_otherwise() {
+        let sizes = |line: &str| {
+            let command = ShapeArgs::augment_args(clap::Command::new("up"));
+            let matches = command.try_get_matches_from(line.split(' ')).ok()?;
+            let spec = ShapeArgs::from_arg_matches(&matches)
+                .unwrap()
+                .spec(&EmulatorArgs::default());
+            Some(spec.sizes().collect::<Vec<_>>())
+        };
+        assert_eq!(sizes("up"), Some(vec![3; 3]));
+        assert_eq!(sizes("up --all-regions"), Some(vec![1; 17]));
+        assert_eq!(sizes("up --all-regions --nodes 3"), Some(vec![3; 17]));
+        assert_eq!(sizes("up --all-regions --regions us-east-1"), None);
+    }
 }

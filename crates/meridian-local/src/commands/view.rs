@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use crate::{commands::status_text, report::Report, running::Running, status};
+use crate::{
+    commands::status_text, region_notes::MAX_DETAILED_REGIONS, report::Report, running::Running,
+    status,
+};
 
 const REFRESH: Duration = Duration::from_secs(1);
 
@@ -39,7 +42,10 @@ impl Changes {
 pub(super) async fn show(running: &Running, mut changes: Changes) {
     kms_os::say::exit_when_unread();
     let terminal = std::io::stdout().is_terminal();
-    let mut ticks = tokio::time::interval(REFRESH);
+    // Each refresh connects to every node.
+    let groups = running.cluster.regions.chunks(MAX_DETAILED_REGIONS);
+    let period: Duration = groups.map(|_| REFRESH).sum();
+    let mut ticks = tokio::time::interval(period.max(REFRESH));
     loop {
         ticks.tick().await;
         // The supervisor answers until it stops.

@@ -7,6 +7,7 @@ use kms_risk::{
 };
 use kms_types::Region;
 
+const MAX_REGIONS: usize = 3;
 const MAX_KEYS: usize = 5;
 const MAX_FINDINGS: usize = 30;
 
@@ -30,17 +31,23 @@ pub(super) fn whole(
     lines.extend(match forecast.identity_homes.as_slice() {
         [] => None,
         [home] if Some(home) == facts.identity_home() => Some(format!("IAM stays in {home}.")),
-        homes => Some(format!("IAM can move to {}.", list(homes))),
+        homes => Some(format!(
+            "IAM can move to {}.",
+            short_list(homes.iter(), "to")
+        )),
     });
     if forecast.usable_keys > 0 && !forecast.usable_in.is_empty() {
-        let counts = forecast
-            .usable_in
+        let mut counts = Vec::from_iter(&forecast.usable_in);
+        if counts.len() > MAX_REGIONS {
+            counts.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+        }
+        let counts = counts
             .iter()
             .map(|(region, count)| format!("{count} in {region}"));
         lines.push(format!(
             "Its usable keys: {}. Of those, usable elsewhere: {}.",
             forecast.usable_keys,
-            list(counts)
+            short_list(counts, "at most as many in")
         ));
     }
     lines.extend(
@@ -50,6 +57,20 @@ pub(super) fn whole(
     );
     let findings = String::from_iter(forecast.findings.iter().take(MAX_FINDINGS).map(finding));
     lines.join("\n  ") + &findings + &rest(forecast.findings.len(), MAX_FINDINGS)
+}
+
+fn short_list(
+    regions: impl ExactSizeIterator<Item = impl std::fmt::Display>,
+    others: &str,
+) -> String {
+    match regions.len() {
+        0..=MAX_REGIONS => list(regions),
+        all => format!(
+            "{}, and {others} {} other Regions",
+            list(regions.take(1)),
+            all - 1
+        ),
+    }
 }
 
 /// Returns lines that each start with a line break.

@@ -6,6 +6,7 @@ use kms_os::{
     table::{Align, Table},
 };
 use kms_types::Availability;
+use meridian_local::region_notes::{self, MAX_DETAILED_REGIONS};
 use serde::Serialize;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,6 +156,7 @@ fn print(regions: &BTreeMap<&str, RegionSummary>) {
         "KEYS",
         "AVAILABILITY",
     ]);
+    let mut grouped = Vec::new();
     for (name, region) in regions {
         let serving = region.serving_nodes;
         let cells = [
@@ -166,12 +168,13 @@ fn print(regions: &BTreeMap<&str, RegionSummary>) {
             Some(region.availability.as_str().to_owned()),
         ];
         table.row(cells.map(|cell| cell.unwrap_or_else(|| "-".into())));
-        for alarm in &region.alarms {
-            table.note(&format!("alarm: {alarm}"));
-        }
-        for warning in &region.warnings {
-            table.note(&format!("warning: {warning}"));
+        let alarms = region.alarms.iter().map(|it| format!("alarm: {it}"));
+        let notes = alarms.chain(region.warnings.iter().map(|it| format!("warning: {it}")));
+        match regions.len() > MAX_DETAILED_REGIONS {
+            true => grouped.push((*name, notes.collect())),
+            false => notes.for_each(|note| table.note(&note)),
         }
     }
-    say!("{}", table.to_string().trim_end());
+    let text = format!("{table}{}", region_notes::render(&grouped));
+    say!("{}", text.trim_end());
 }

@@ -1,0 +1,65 @@
+//! Prints each alarm or warning once, below the Regions that it concerns. The loss of one Region
+//! raises the same alarms in all others.
+
+use kms_os::table::escape_text;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A status of up to so many Regions shows the details of each.
+pub const MAX_DETAILED_REGIONS: usize = 6;
+const NAMES_PER_LINE: usize = 5;
+
+/// Returns paragraphs for the notes of all Regions, starting with those that concern the fewest.
+pub fn render(regions: &[(&str, Vec<String>)]) -> String {
+    let mut by_note: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (region, notes) in regions {
+        for note in notes {
+            by_note.entry(note).or_default().insert(region);
+        }
+    }
+    let all = regions.iter().map(|(region, _)| *region).collect();
+    let mut paragraphs = BTreeMap::new();
+    for (note, concerned) in by_note {
+        let paragraph = paragraphs
+            .entry((concerned.len(), heading(&concerned, &all)))
+            .or_insert_with_key(|(_, heading)| format!("\n{heading}\n"));
+        paragraph.push_str(&format!("  {}\n", escape_text(note)));
+    }
+    paragraphs.into_values().collect()
+}
+
+fn heading(concerned: &BTreeSet<&str>, all: &BTreeSet<&str>) -> String {
+    let list = |names: &BTreeSet<&str>| {
+        let names: Vec<String> = names.iter().map(|name| escape_text(name)).collect();
+        let lines: Vec<String> = names
+            .chunks(NAMES_PER_LINE)
+            .map(|it| it.join(", "))
+            .collect();
+        lines.join(",\n")
+    };
+    match all - concerned {
+        others if others.is_empty() => "all Regions".to_owned(),
+        others if others.len() < concerned.len() => format!("all Regions except {}", list(&others)),
+        _ => list(concerned),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_note_is_printed_once_with_its_regions() {
+        let notes = |own: &str| vec![own.to_owned(), "no backup".to_owned()];
+        let regions = [
+            ("a", notes("b is silent")),
+            ("b", notes("down")),
+            ("c", notes("b is silent")),
+        ];
+        assert_eq!(
+            render(&regions),
+            "\nb\n  down\n\nall Regions except b\n  b is silent\n\nall Regions\n  no backup\n"
+        );
+        assert_eq!(render(&[("a", Vec::new())]), "");
+        assert!(!render(&[("\x1b", notes("\x1b")), ("b", Vec::new())]).contains('\x1b'));
+    }
+}
