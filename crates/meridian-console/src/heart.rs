@@ -1,4 +1,4 @@
-//! The heartbeat: what every Region encrypts, every Region is asked to decrypt, once a second,
+//! The heartbeat: what every Region encrypts, Regions are asked to decrypt, once a second,
 //! while somebody looks. Real calls under a key of its own, `alias/meridian-console`.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -21,6 +21,18 @@ pub(crate) const ALIAS: &str = "alias/meridian-console";
 const DESCRIPTION: &str = "Used by the console to test cross-Region decryption.";
 /// A client that waits longer has lost a second.
 const LIMIT: Duration = Duration::from_millis(950);
+
+/// Up to so many Regions, every pair is tested. All pairs of 17 would be 289 requests a second.
+pub(crate) const MAX_MATRIX_REGIONS: usize = 6;
+
+/// Returns the Regions that decrypt the ciphertexts of `from`: all of few, or the next in a ring.
+pub(crate) fn decryptors<'a>(from: &Region, regions: &'a [Region]) -> &'a [Region] {
+    if regions.len() <= MAX_MATRIX_REGIONS {
+        return regions;
+    }
+    let next = regions.iter().skip_while(|it| *it != from).nth(1);
+    next.or(regions.first()).map_or(&[], std::slice::from_ref)
+}
 
 /// What came of one beat in one cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,7 +101,7 @@ impl Heart {
         let beat = self.beat;
         let is_there = |region: &Region| regions.contains(region);
         self.cells
-            .retain(|(from, to), _| is_there(from) && is_there(to));
+            .retain(|(from, to), _| is_there(from) && decryptors(from, regions).contains(to));
         self.sealed.retain(|region, _| is_there(region));
         for cell in self.cells.values_mut() {
             cell.outcomes.retain(|(number, _)| number + SHOWN > beat);
@@ -156,8 +168,8 @@ pub(crate) struct Part {
     last: Option<Sealed>,
 }
 
-/// Encrypts in `from` and has every Region decrypt it. A Region that does not encrypt is asked for
-/// nothing new: its last ciphertext is to open elsewhere all the same.
+/// Encrypts in `from` and has its [`decryptors`] decrypt it. If it does not encrypt, they decrypt
+/// its last ciphertext.
 pub(crate) async fn row(
     caller: &Caller,
     part: Part,
@@ -165,6 +177,7 @@ pub(crate) async fn row(
     from: Region,
     regions: &[Region],
 ) -> Row {
+    let regions = decryptors(&from, regions);
     let text = STANDARD.encode(format!("{from}, beat {beat}"));
     let body = json!({ "KeyId": part.key, "Plaintext": text });
     let answer = caller.kms_within(LIMIT, &from, "Encrypt", body).await;
@@ -289,6 +302,21 @@ mod tests {
             code: "NoAnswer".into(),
             message: String::new(),
         }
+    }
+
+    #[test]
+    fn each_of_many_regions_decrypts_for_one_other() {
+        let regions: Vec<_> = ('a'..='q')
+            .map(|it| region(&format!("x{it}-east-1")))
+            .collect();
+        let mut all = Vec::new();
+        for from in &regions {
+            assert!(!decryptors(from, &regions).contains(from));
+            all.extend_from_slice(decryptors(from, &regions));
+        }
+        all.sort();
+        assert_eq!(all, regions);
+        assert_eq!(decryptors(&regions[0], &regions[..3]), &regions[..3]);
     }
 
     #[test]

@@ -2,13 +2,16 @@
 //! and the next sensible step. Says nothing that was not seen.
 
 use kms_types::Region;
-use std::time::Instant;
+use std::{cmp::Reverse, time::Instant};
 
 use crate::{
     deployment::{Node, Process, RegionView, View},
     heart::Outcome,
     watch::Now,
 };
+
+/// The Regions with the most replicas are named, and the others counted.
+const MAX_NAMED_REGIONS: usize = 3;
 
 /// The head of the map.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -236,9 +239,19 @@ fn replicas(now: &Now, lost: &Region, left: &[&RegionView]) -> Vec<String> {
         let keys = share(coverage.unavailable);
         sentences.push(format!("No available Region can use {keys}."));
     }
-    for (region, count) in &coverage.enabled {
+    let mut enabled: Vec<_> = coverage.enabled.iter().collect();
+    if enabled.len() > MAX_NAMED_REGIONS {
+        enabled.sort_by_key(|(_, count)| Reverse(*count));
+    }
+    for (region, count) in enabled.iter().copied().take(MAX_NAMED_REGIONS) {
         let keys = share(*count);
         sentences.push(format!("{region} has an enabled replica of {keys}."));
+    }
+    if enabled.len() > MAX_NAMED_REGIONS {
+        sentences.push(format!(
+            "In all, {} Regions have enabled replicas.",
+            enabled.len()
+        ));
     }
     if coverage.unchecked > 0 {
         let keys = share(coverage.unchecked);
@@ -274,8 +287,12 @@ fn next(now: &Now, lost: &RegionView, left: &[&RegionView]) -> Option<Step> {
         .iter()
         .filter(|region| region.serves())
         .count();
+    // Among many Regions, the first may hold none of the keys.
+    let survivors: Vec<&Region> = left.iter().map(|region| &region.name).collect();
+    let replicas = now.keys.coverage(name, &survivors).enabled;
     let successor = left
-        .first()
+        .iter()
+        .min_by_key(|region| Reverse(replicas.get(&region.name)))
         .filter(|_| heard * 2 > voters && (led > 0 || is_home));
     match successor {
         Some(successor) => Some(Step {

@@ -309,9 +309,6 @@ impl Watch {
                 }
                 self.beat(&mut rows, &regions);
                 while rows.try_join_next().is_some() {}
-                // Every Region asks every other: many Regions take more than a second's worth.
-                let pairs = u32::try_from(regions.len().pow(2)).unwrap_or(u32::MAX);
-                sleep(Duration::from_secs(1) * (pairs / 26)).await;
             }
         }
     }

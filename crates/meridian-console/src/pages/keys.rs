@@ -14,6 +14,9 @@ use crate::{
     watch::Now,
 };
 
+/// Of a key with more members, a list names only the primary and those that need attention.
+const MAX_LISTED_MEMBERS: usize = 6;
+
 /// What can be made: how it is called here, and in KMS.
 const KINDS: [(&str, &str); 9] = [
     (
@@ -191,7 +194,7 @@ pub(crate) fn short(id: &str) -> String {
 
 /// The Regions that have the key, each with a dot for its state there.
 pub(crate) fn dots(key: &Key, now: &Now) -> Markup {
-    let members: Vec<(&RegionView, bool)> = now
+    let mut members: Vec<(&RegionView, bool)> = now
         .view
         .data_regions()
         .filter(|region| key.members.contains(&region.name))
@@ -202,6 +205,13 @@ pub(crate) fn dots(key: &Key, now: &Now) -> Markup {
             )
         })
         .collect();
+    let all = members.len();
+    if all > MAX_LISTED_MEMBERS {
+        members.retain(|(region, is_primary)| {
+            *is_primary || Condition::of(region).is_lost() || is_off(key.places.get(&region.name))
+        });
+    }
+    let others = all - members.len();
     html! {
         span.dots {
             @for (region, is_primary) in members {
@@ -212,6 +222,9 @@ pub(crate) fn dots(key: &Key, now: &Now) -> Markup {
                     (region.name)
                     @if is_primary { " (primary)" }
                 }
+            }
+            @if others > 0 {
+                span { i {} (others) " more" }
             }
         }
     }

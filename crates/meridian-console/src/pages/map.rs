@@ -10,7 +10,7 @@ use crate::{
     deployment::{Node, Peer, Process, RegionView, View},
     drills::Run,
     form::address,
-    heart::{Cell, Outcome, SHOWN},
+    heart::{Cell, Heart, MAX_MATRIX_REGIONS, Outcome, SHOWN, decryptors},
     keys::Key,
     pages::{
         keys::{dots, loading_notice, name_of, what},
@@ -73,7 +73,7 @@ fn sheet(view: &View, a: &str, b: Option<&str>) -> Option<String> {
 /// The Regions with their nodes.
 pub(crate) fn regions(now: &Now) -> Markup {
     html! {
-        div #regions.regions {
+        div #regions.regions.many[now.view.regions.len() > MAX_MATRIX_REGIONS] {
             @for region in &now.view.regions { (card(now, region)) }
         }
     }
@@ -167,8 +167,10 @@ fn links(view: &View) -> Markup {
         .flat_map(|(index, a)| all.iter().skip(index + 1).map(move |b| (a, b)));
     let links: Vec<(Link, &RegionView, &RegionView)> =
         pairs.map(|(a, b)| (Link::of(view, a, b), a, b)).collect();
-    let is_shown = |(link, ..): &&(Link, &RegionView, &RegionView)| {
-        all.len() <= FEW_REGIONS || link.look != "whole"
+    let is_shown = |(link, a, b): &&(Link, &RegionView, &RegionView)| {
+        // The card of a lost Region says all that its links would.
+        let follows_from_loss = link.look == "gone" && !(a.serves() && b.serves());
+        all.len() <= FEW_REGIONS || link.look != "whole" && !follows_from_loss
     };
     let column = |region: &RegionView| all.iter().take_while(|it| it.name != region.name).count();
     html! {
@@ -303,7 +305,11 @@ fn breaking(view: &View) -> Markup {
 
 /// Who opens what another encrypted.
 pub(crate) fn heart(now: &Now) -> Markup {
-    let regions: Vec<&Region> = now.view.data_regions().map(|region| &region.name).collect();
+    let regions: Vec<Region> = now
+        .view
+        .data_regions()
+        .map(|region| region.name.clone())
+        .collect();
     let heart = &now.heart;
     html! {
         section #heart {
@@ -314,36 +320,70 @@ pub(crate) fn heart(now: &Now) -> Markup {
             @if let Some(trouble) = &heart.trouble {
                 p.trouble { "Cannot test: " (trouble.to_string()) }
             }
-            div.wide {
-                table.heart {
-                    thead {
+            @if regions.len() > MAX_MATRIX_REGIONS {
+                (ring(heart, &regions))
+            } @else {
+                (matrix(heart, &regions))
+            }
+        }
+    }
+}
+
+fn ring(heart: &Heart, regions: &[Region]) -> Markup {
+    html! {
+        table.heart.ring {
+            tbody {
+                // From the last, so that the decrypting Regions are in the order of their cards.
+                @for from in regions.last().into_iter().chain(regions).take(regions.len()) {
+                    @for to in decryptors(from, regions) {
                         tr {
-                            th scope="col" { "encrypted in" }
-                            @for region in &regions {
-                                th scope="col" {
-                                    span { "decrypted in " }
-                                    (region)
+                            th scope="row" {
+                                (to)
+                                small {
+                                    "decrypts for " (from)
+                                    @if heart.is_old(from) { ", from before the outage" }
                                 }
+                            }
+                            (pulse(heart.cells.get(&(from.clone(), to.clone())), heart.beat))
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn matrix(heart: &Heart, regions: &[Region]) -> Markup {
+    html! {
+        div.wide {
+            table.heart {
+                thead {
+                    tr {
+                        th scope="col" { "encrypted in" }
+                        @for region in regions {
+                            th scope="col" {
+                                span { "decrypted in " }
+                                (region)
                             }
                         }
                     }
-                    tbody {
-                        @for from in &regions {
-                            tr {
-                                th scope="row" {
-                                    (from)
-                                    @if heart.is_old(from) {
-                                        small { "before the outage" }
-                                    }
+                }
+                tbody {
+                    @for from in regions {
+                        tr {
+                            th scope="row" {
+                                (from)
+                                @if heart.is_old(from) {
+                                    small { "before the outage" }
                                 }
-                                @for to in &regions {
-                                    ({
-                                        pulse(
-                                            heart.cells.get(&((*from).clone(), (*to).clone())),
-                                            heart.beat,
-                                        )
-                                    })
-                                }
+                            }
+                            @for to in regions {
+                                ({
+                                    pulse(
+                                        heart.cells.get(&(from.clone(), to.clone())),
+                                        heart.beat,
+                                    )
+                                })
                             }
                         }
                     }
