@@ -261,7 +261,6 @@ impl Service {
 
 impl KmsService for Service {
     fn admit(self: Arc<Self>) -> Reply<'static, Result<Box<dyn Admission>, Error>> {
-        self.calls.note_received();
         let mut trace = RequestTrace::begin(self.traces.is_some());
         Box::pin(async move {
             let view = self.serving_view().await?;
@@ -322,6 +321,7 @@ impl KmsService for Service {
     }
 
     fn refused(&self, refused: Refused) -> Reply<'_, Result<(), AuditFailure>> {
+        self.calls.note_received();
         Box::pin(self.record_refusal(refused))
     }
 }
@@ -351,6 +351,7 @@ impl Admission for Admitted {
         self: Box<Self>,
         call: Box<Authenticated<ApiCall>>,
     ) -> Reply<'static, Result<Answer, AuditFailure>> {
+        self.service.calls.note_received();
         run_to_completion(|completion| {
             Box::pin(async move {
                 let view = self.credentials.view.clone();
@@ -365,6 +366,7 @@ impl Admission for Admitted {
         self: Box<Self>,
         call: QueryCall,
     ) -> Reply<'static, Result<IamAnswer, AuditFailure>> {
+        self.service.calls.note_received();
         Box::pin(async move {
             self.service
                 .carry_out_web_identity(self.credentials.view.clone(), self.trace, call)
@@ -376,6 +378,7 @@ impl Admission for Admitted {
         self: Box<Self>,
         call: Authenticated<QueryCall>,
     ) -> Reply<'static, Result<IamAnswer, AuditFailure>> {
+        self.service.calls.note_received();
         run_to_completion(|completion| {
             Box::pin(async move {
                 let view = self.credentials.view.clone();

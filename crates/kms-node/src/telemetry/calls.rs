@@ -38,7 +38,7 @@ pub(crate) struct Figures {
 }
 
 impl Calls {
-    /// Counts a request before it can have any effect.
+    /// Counts a request before it can have any effect. A service's signature check has none.
     pub(crate) fn note_received(&self) {
         self.received.fetch_add(1, Ordering::Relaxed);
     }

@@ -60,7 +60,7 @@ impl Metrics {
             whole(restricted.lease_expired.len() as u64),
         );
         let name = "meridian_requests_received_total";
-        let help = "API requests that reached authentication, including those still in progress.";
+        let help = "API requests, including those that are refused or still in progress.";
         page.family(name, Kind::Counter, help);
         page.sample(name, &[], whole(self.calls.received()));
         calls(&mut page, &self.calls.figures());
