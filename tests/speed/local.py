@@ -3,6 +3,7 @@
 import contextlib
 import pathlib
 import tempfile
+import time
 from collections.abc import Iterator, Sequence
 
 from harness import settings
@@ -27,3 +28,8 @@ def running(
     with planned(regions, nodes) as cluster:
         cluster.up(*flags)
         yield cluster
+
+
+def processor_s(*pids: int) -> float:
+    """By the clock that `clock_getcpuclockid` names, which counts finer than /proc."""
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)

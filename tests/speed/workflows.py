@@ -58,6 +58,8 @@ def reset(options: Namespace) -> None:
             times.append(duration_s(lambda: post("/v1/reset")))
             assert not kms.list_keys()["Keys"], "a key survived the reset"
         report("POST /v1/reset", times)
+        post("/v1/reset")
+        report("The same with nothing to undo", [duration_s(lambda: post("/v1/reset")) for _ in range(options.turns)])
 
 
 def apptest(_: Namespace) -> None:
