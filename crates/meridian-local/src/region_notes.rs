@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A status of up to so many Regions shows the details of each.
 pub const MAX_DETAILED_REGIONS: usize = 6;
-const NAMES_PER_LINE: usize = 5;
+const COLUMNS: usize = 90;
 
 /// Returns paragraphs for the notes of all Regions, starting with those that concern the fewest.
 pub fn render(regions: &[(&str, Vec<String>)]) -> String {
@@ -21,26 +21,34 @@ pub fn render(regions: &[(&str, Vec<String>)]) -> String {
     for (note, concerned) in by_note {
         let paragraph = paragraphs
             .entry((concerned.len(), heading(&concerned, &all)))
-            .or_insert_with_key(|(_, heading)| format!("\n{heading}\n"));
-        paragraph.push_str(&format!("  {}\n", escape_text(note)));
+            .or_insert_with_key(|(_, heading)| format!("\n{}\n", wrapped(heading, "")));
+        paragraph.push_str(&wrapped(&format!("  {}", escape_text(note)), "    "));
+        paragraph.push('\n');
     }
     paragraphs.into_values().collect()
 }
 
 fn heading(concerned: &BTreeSet<&str>, all: &BTreeSet<&str>) -> String {
-    let list = |names: &BTreeSet<&str>| {
-        let names: Vec<String> = names.iter().map(|name| escape_text(name)).collect();
-        let lines: Vec<String> = names
-            .chunks(NAMES_PER_LINE)
-            .map(|it| it.join(", "))
-            .collect();
-        lines.join(",\n")
-    };
+    let list =
+        |names: &BTreeSet<&str>| escape_text(&Vec::from_iter(names.iter().copied()).join(", "));
     match all - concerned {
         others if others.is_empty() => "all Regions".to_owned(),
         others if others.len() < concerned.len() => format!("all Regions except {}", list(&others)),
         _ => list(concerned),
     }
+}
+
+fn wrapped(text: &str, indent: &str) -> String {
+    let mut column = 0;
+    let words = text.split_inclusive(' ').map(|word| {
+        column += word.len();
+        if column <= COLUMNS {
+            return word.to_owned();
+        }
+        column = indent.len() + word.len();
+        format!("\n{indent}{word}")
+    });
+    String::from_iter(words).replace(" \n", "\n")
 }
 
 #[cfg(test)]

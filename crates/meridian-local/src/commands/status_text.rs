@@ -10,6 +10,9 @@ use crate::{
     status::{ClusterStatus, NodeStatus, RegionStatus},
 };
 
+/// The latency preset alone is 45 faults, which would push the Regions off the screen.
+const MAX_FAULTS: usize = 12;
+
 /// The whole status, some 80 columns wide.
 pub(super) fn render(status: &ClusterStatus) -> String {
     let mut text = format!(
@@ -33,8 +36,11 @@ pub(super) fn render(status: &ClusterStatus) -> String {
     }
     if !status.faults.is_empty() {
         text.push_str("\nactive faults\n");
-        for fault in &status.faults {
+        for fault in status.faults.iter().take(MAX_FAULTS) {
             let _ = writeln!(text, "  {fault}");
+        }
+        if let more @ 1.. = status.faults.len().saturating_sub(MAX_FAULTS) {
+            let _ = writeln!(text, "  and {more} more; `meridian local faults` lists all");
         }
     }
     text

@@ -7,7 +7,7 @@ use kms_risk::{
 };
 use kms_types::Region;
 
-const MAX_REGIONS: usize = 3;
+const MAX_REGIONS: usize = 5;
 const MAX_KEYS: usize = 5;
 const MAX_FINDINGS: usize = 30;
 

@@ -95,7 +95,8 @@ impl BackupState {
                 view.node
             )),
             Self::NotConfigured => Some(
-                "no scheduled backups are configured: add a [backup] section on every node"
+                "no scheduled backups are configured: add a [backup] section to the \
+                 configuration of every node"
                     .to_owned(),
             ),
             Self::Unknown => Some("could not check whether any backup has succeeded".to_owned()),
