@@ -5,7 +5,6 @@ kms-region/tests/protocol/spreading.rs tests the protocol, and the queue has its
 import contextlib
 import json
 import os
-import statistics
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -133,7 +132,7 @@ def test_seventeen_regions_survive_their_primary(seventeen, run):
 
 
 @pytest.mark.full
-def test_sixteen_replicas_with_the_largest_tags_fit_into_messages(seventeen):
+def test_sixteen_replicas_with_the_largest_tags_are_created_in_parallel(seventeen):
     kms = clients.gateway(seventeen, HOME, retries=clients.NONE)
     letter = "\N{CJK UNIFIED IDEOGRAPH-20000}"
     tags = [{"TagKey": f"{n}{letter * 126}", "TagValue": letter * 256} for n in range(50)]
@@ -144,20 +143,19 @@ def test_sixteen_replicas_with_the_largest_tags_fit_into_messages(seventeen):
 
 
 def costs(directory, regions):
-    """The bytes of a start, and the median of three rotations with two members."""
+    """The bytes of a start, and the mean of ten rotations with two members."""
     with running(directory, regions) as cluster:
         traffic = Traffic(cluster)
         start = traffic.until_quiet()
         primary, replica = (clients.gateway(cluster, region) for region in REGIONS[:2])
         key = new_key(primary)
         replicate(cluster, primary, key, REGIONS[1:2])
-        rotations = []
-        for _ in range(3):
-            traffic.mark()
+        traffic.mark()
+        for _ in range(10):
             rotate(key, primary, replica)
-            rotations.append(traffic.until_quiet())
-        print(f"{regions} Regions: start {start} bytes, rotations {rotations}")
-        return start, statistics.median(rotations)
+        rotation = traffic.until_quiet() // 10
+        print(f"{regions} Regions: start {start} bytes, rotation {rotation}")
+        return start, rotation
 
 
 @pytest.mark.full

@@ -1,22 +1,27 @@
 """Counts the bytes between the nodes of a local cluster, from the kernel's TCP statistics."""
 
+import json
 import re
 import subprocess
 import time
 
 from harness.cluster import Cluster
 
-# Whole periods of the hints (1.25 s) and of the comparison of histories (5 s).
-WINDOW_S = 5
-MAX_WINDOWS = 24
+# Whole periods of the hints (1.25 s), the comparison of histories (5 s) and idle pulls (15 s).
+WINDOW_S = 15
+MAX_WINDOWS = 12
 
 
 class Traffic:
     """Create it right after `up`, so that the first call of `until_quiet` returns the cost of the start."""
 
     def __init__(self, cluster: Cluster) -> None:
-        nodes = [node for region in cluster.status()["regions"] for node in region["nodes"]]
-        self.ports = {node["cluster"].rpartition(":")[2] for node in nodes}
+        nodes = [
+            node
+            for region in json.loads((cluster.data_dir / "cluster.json").read_text())["regions"]
+            for node in region["nodes"]
+        ]
+        self.ports = {str(node["cluster"]) for node in nodes}
         self.connections: dict[tuple[str, str], int] = {}
         self.since, self.counted = time.monotonic(), 0
 

@@ -1,7 +1,7 @@
 //! Lets the changes of one key wait in order (rule 2), where they would otherwise race.
 
 use kms_raft::Applied;
-use kms_state::State;
+use kms_state::{State, encode};
 use kms_types::{KeyId, RecordVersion};
 use std::{
     collections::BTreeMap,
@@ -11,15 +11,18 @@ use std::{
 };
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, watch},
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 
-/// The most calls for one key on one node, including the one whose turn it is.
-const MAX_CALLS: usize = 64;
-/// A key makes no progress if none of its records is committed for this long.
+/// A key makes no progress if it waits this long for other Regions.
 const STALL: Duration = Duration::from_secs(3);
 /// Together with the wait for the call's own record, this stays below a gateway's 20 seconds.
-const MAX_WAIT: Duration = Duration::from_secs(11);
+const MAX_WAIT: Duration = Duration::from_secs(10);
+/// Every record repeats the policies and tags of all joining members. Beyond this size, it is
+/// cheaper to let them be admitted first.
+const LARGE_RECORD_BYTES: usize = 64 << 10;
+/// One of them may be down.
+const ADMISSION_WAIT: Duration = Duration::from_secs(1);
 
 /// Why a call gave up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +40,16 @@ pub(crate) enum ChangeKind {
     Shared,
     /// Needs only that the key stays as it was authorized (B2).
     Local,
+}
+
+impl ChangeKind {
+    /// The most calls for one key on one node, including the one whose turn it is.
+    fn max_calls(self) -> usize {
+        match self {
+            Self::Shared => 64,
+            Self::Local => 1_024,
+        }
+    }
 }
 
 /// One fair semaphore for each key that is being changed.
@@ -77,7 +90,7 @@ impl ChangeQueues {
                 let turn = Arc::new(Semaphore::new(1));
                 Arc::new(Queue { turn })
             });
-        if Arc::strong_count(&queue) > MAX_CALLS {
+        if Arc::strong_count(&queue) > kind.max_calls() {
             return Err(WaitError::Crowded);
         }
         queues.insert((key, kind), Arc::downgrade(&queue));
@@ -107,6 +120,8 @@ impl Ticket {
                 None => self.queue.turn.clone().acquire_owned().await.ok(),
             };
             if self.kind == ChangeKind::Shared {
+                let admitted = self.until(|state| !self.has_large_joins(state));
+                let _ = timeout(ADMISSION_WAIT, admitted).await;
                 self.until(|state| !self.has_outstanding(state)).await;
             }
             turn
@@ -120,8 +135,10 @@ impl Ticket {
         if !self.has_outstanding(view) {
             // It waits for a member, which need not hold up the calls behind it.
             self.turn = None;
-            self.while_progressing(self.next_commit(self.version(view)))
-                .await?;
+            let next = timeout(STALL, self.next_commit(self.version(view)));
+            self.while_progressing(next)
+                .await?
+                .map_err(|_| WaitError::Stalled)?;
         }
         Ok(())
     }
@@ -130,12 +147,16 @@ impl Ticket {
         let mut work = pin!(work);
         loop {
             let version = self.version(&self.applied.borrow().state);
+            let stall = async {
+                self.until(|state| self.has_outstanding(state)).await;
+                sleep(STALL).await;
+            };
             tokio::select! {
                 biased;
                 () = sleep_until(self.deadline) => return Err(WaitError::Crowded),
                 done = &mut work => return Ok(done),
                 () = self.next_commit(version) => {}
-                () = sleep(STALL), if self.kind == ChangeKind::Shared => return Err(WaitError::Stalled),
+                () = stall, if self.kind == ChangeKind::Shared => return Err(WaitError::Stalled),
             }
         }
     }
@@ -154,6 +175,12 @@ impl Ticket {
 
     fn version(&self, state: &State) -> Option<RecordVersion> {
         state.committed(&self.key).map(|it| it.version.clone())
+    }
+
+    fn has_large_joins(&self, state: &State) -> bool {
+        state.committed(&self.key).is_some_and(|record| {
+            record.joining_members().next().is_some() && encode(record).len() > LARGE_RECORD_BYTES
+        })
     }
 
     fn has_outstanding(&self, state: &State) -> bool {

@@ -26,8 +26,6 @@ use crate::{
 /// How often a call is authorized again because the key changed between its view and its entry
 /// (invariant B2). In a queue, a deadline limits that instead.
 const ATTEMPTS: usize = 16;
-/// A local change queues only after this many refusals, since most conflicts pass at once.
-const REFUSALS_BEFORE_QUEUE: usize = 2;
 /// How long a shared change waits for a majority of Regions before the caller is told that the
 /// outcome is unknown.
 const REGIONS_DEADLINE: Duration = Duration::from_secs(8);
@@ -162,7 +160,7 @@ impl Decider {
                     }
                     match refusal {
                         Refusal::Stale(_) | Refusal::Outstanding(_) if ticket.is_some() => {}
-                        Refusal::Stale(key) if refusals >= REFUSALS_BEFORE_QUEUE => {
+                        Refusal::Stale(key) => {
                             ticket = Some(join(key, ChangeKind::Local)?);
                         }
                         _ => refusals += 1,

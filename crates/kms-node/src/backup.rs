@@ -18,7 +18,7 @@ mod scheduled;
 pub(crate) mod signature;
 pub mod test_ciphertext;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod watch;
 mod writer;
 

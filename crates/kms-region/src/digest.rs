@@ -40,7 +40,12 @@ impl DigestTree {
         for record in changed.iter().filter_map(|key| state.committed(key)) {
             let [first, ..] = *record.key.bytes();
             let leaves = &mut self.branches.entry(first).or_default().leaves;
-            leaves.insert(record.key, Sha256::digest(encode(&**record)).into());
+            // Regions may keep different tombstones of one key, and none replaces another.
+            let live = (!record.is_destroyed()).then_some(record);
+            leaves.insert(
+                record.key,
+                Sha256::digest(encode(&(record.key, live))).into(),
+            );
             outdated.insert(first);
         }
         for (first, branch) in &mut self.branches {

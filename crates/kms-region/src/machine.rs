@@ -134,6 +134,12 @@ impl Machine {
         self.cx.out.pop_front()
     }
 
+    /// Returns `true` while many records wait for the own log. The driver then drops pushes, and
+    /// later pulls fetch their records.
+    pub fn is_backlogged(&self) -> bool {
+        self.learning.is_full()
+    }
+
     /// When to send [`Input::Tick`] at the latest. Drain the outputs first.
     pub fn poll_timeout(&self) -> Option<Timestamp> {
         // Everything else waits for the next hint or log entry: neither is far.

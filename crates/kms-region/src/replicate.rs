@@ -27,6 +27,6 @@ pub(crate) fn next_record(
     });
     // The next record invalidates the acknowledgements that are on their way. No timer is needed:
     // the members that are ready repeat theirs.
-    let is_due = late.is_empty() || watched.watched_ms(cx, &record.key) >= cx.config.install_ms;
+    let is_due = late.is_empty() || watched.joining_ms(cx, &record.key) >= cx.config.install_ms;
     (is_due && !ready.is_empty()).then(|| record.admit_all(&ready))
 }

@@ -35,6 +35,8 @@ struct Watch {
     awaited: Option<MaterialId>,
     /// When the need was noticed; the same awaited material is the same need under every version.
     since: Timestamp,
+    /// How many members are joining, and since when it has been that many.
+    joining: (usize, Timestamp),
     /// Since when its material is asked for; none before its turn, or while there is no room.
     sought_since: Option<Timestamp>,
     /// When an alarm about it was last raised.
@@ -112,15 +114,24 @@ impl Watched {
         let awaited = record.staged().or_else(|| record.pending_import());
         let awaited = awaited.map(|material| material.id);
         let version = record.version.clone();
+        let count = record.joining_members().count();
+        let joining = self.watches.get(&key).map(|watch| watch.joining);
+        let joining = joining
+            .filter(|it| it.0 == count)
+            .unwrap_or((count, cx.now));
         match self.watches.get_mut(&key) {
             Some(watch) if watch.version == version => {}
             // A member has come or gone meanwhile: the rotation waits since it began.
-            Some(watch) if awaited.is_some() && watch.awaited == awaited => watch.version = version,
+            Some(watch) if awaited.is_some() && watch.awaited == awaited => {
+                watch.version = version;
+                watch.joining = joining;
+            }
             _ => {
                 let watch = Watch {
                     version,
                     awaited,
                     since: cx.now,
+                    joining,
                     sought_since: None,
                     alarmed_at: None,
                 };
@@ -133,6 +144,12 @@ impl Watched {
     pub(crate) fn watched_ms(&self, cx: &Context, key: &KeyId) -> u64 {
         let watch = self.watches.get(key);
         watch.map_or(0, |watch| cx.now.millis_since(watch.since))
+    }
+
+    /// How long ago a member of `key` began or ceased to join.
+    pub(crate) fn joining_ms(&self, cx: &Context, key: &KeyId) -> u64 {
+        let watch = self.watches.get(key);
+        watch.map_or(0, |watch| cx.now.millis_since(watch.joining.1))
     }
 
     /// Whether all that is missing of the key could be asked for.

@@ -6,7 +6,7 @@ use kms_model::{Limits, Report, Scenario, Search, run, scenario};
 use std::time::Duration;
 
 /// Goals of these lie further away than those of the others.
-const FAR: [&str; 3] = ["members", "regained", "force"];
+const FAR: [&str; 4] = ["contest", "members", "regained", "force"];
 
 /// In the long test run enough to exhaust most of them, otherwise to reach every goal;
 /// docs/internals/verification.md has the larger runs.

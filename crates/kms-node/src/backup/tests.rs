@@ -25,8 +25,8 @@ use zeroize::Zeroizing;
 
 /// The applied state of a Region, without a node around it.
 #[derive(Clone, Default)]
-struct Log {
-    state: State,
+pub(crate) struct Log {
+    pub(crate) state: State,
     index: u64,
 }
 
@@ -72,7 +72,11 @@ async fn read_newest(
 }
 
 impl Log {
-    fn found(deployment: DeploymentId, incarnation: Incarnation, level: kms_state::Level) -> Self {
+    pub(crate) fn found(
+        deployment: DeploymentId,
+        incarnation: Incarnation,
+        level: kms_state::Level,
+    ) -> Self {
         let mut log = Self::default();
         log.run(Command::Bootstrap {
             deployment,
@@ -87,7 +91,7 @@ impl Log {
         log
     }
 
-    fn run(&mut self, command: Command) {
+    pub(crate) fn run(&mut self, command: Command) {
         self.index += 1;
         let proposal = Proposal {
             id: ProposalId::from_random(u128::from(self.index).to_be_bytes()),
@@ -105,6 +109,11 @@ impl Log {
     }
 
     fn create_key(&mut self, id: [u8; 16]) {
+        self.create(KeyId::from_random(KeyIdKind::SingleRegion, id));
+    }
+
+    pub(crate) fn create(&mut self, key: KeyId) {
+        let id = *key.bytes();
         let material = NewMaterial {
             id: MaterialId::from_bytes([id, id].concat().try_into().unwrap()),
             commitment: Commitment([1; 32]),
@@ -115,7 +124,6 @@ impl Log {
                 sealed: vec![1; 48],
             },
         };
-        let key = KeyId::from_random(KeyIdKind::SingleRegion, id);
         let account = "111122223333".parse().unwrap();
         let create = CreateKey::symmetric(account, key, material);
         self.run(Command::CreateKey(Box::new(create)));

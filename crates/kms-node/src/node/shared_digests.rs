@@ -34,8 +34,8 @@ pub(super) fn is_unchanged(earlier: &State, now: &State) -> bool {
     version(earlier) == version(now)
 }
 
-/// Returns the digests of `state`, given those of an `earlier` state. Only the key records that have
-/// changed since then are hashed.
+/// Returns the digests of `state`, given those of an `earlier` state. Only the key records that
+/// have changed since then are hashed.
 pub(super) fn update(mut digests: Digests, earlier: &State, state: &State) -> Digests {
     let stops = state.stop_orders_in_force();
     let stops = stops.filter(|order| order.stage != RestrictionStage::Lifted);
@@ -128,6 +128,41 @@ impl Differences {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup::tests::Log;
+    use kms_state::{Command, Level, Phase};
+    use kms_types::{DeploymentId, Incarnation, KeyId, KeyIdKind};
+
+    #[test]
+    fn updated_digests_equal_those_computed_from_the_start() {
+        let mut log = Log::found(
+            DeploymentId::from_random([1; 16]),
+            Incarnation::from_random([2; 16]),
+            Level::NEWEST,
+        );
+        let mut earlier = State::new();
+        let mut digests = Digests::new();
+        for step in 0..60 {
+            let key = KeyId::from_random(KeyIdKind::MultiRegion, [step % 20 * 9; 16]);
+            match log.state.committed(&key) {
+                None => log.create(key),
+                Some(base) => {
+                    let mut record = base.set_automatic_rotation(None).unwrap();
+                    if step >= 50 {
+                        record.phase = Phase::Destroyed;
+                    }
+                    log.run(Command::CommitRecords {
+                        records: vec![record],
+                    });
+                }
+            }
+            if step % 3 == 0 {
+                let next = update(digests.clone(), &earlier, &log.state);
+                assert_ne!(next, digests);
+                assert_eq!(next, update(Digests::new(), &State::new(), &log.state));
+                (digests, earlier) = (next, log.state.clone());
+            }
+        }
+    }
 
     #[test]
     fn only_a_difference_that_stands_still_raises_an_alarm() {

@@ -29,7 +29,7 @@ pub(crate) fn check_role(
 }
 
 /// The committed record to build on. Refuses replicas and single-Region keys, and waits for nobody:
-/// while an earlier change is not committed yet, the caller is asked to come back.
+/// while an earlier change is not committed yet, the error makes the engine queue the call.
 pub(crate) fn record<'a, P>(
     context: &DecisionContext<'a>,
     key: &Usable<'a, P>,

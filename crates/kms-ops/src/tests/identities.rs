@@ -237,6 +237,22 @@ fn the_last_use_of_an_access_key_is_shown_until_the_key_goes() {
     );
 }
 
+#[test]
+fn one_record_joins_all_regions_to_the_identity_key() {
+    let mut f = Fixture::new();
+    let mut directory = f.state.directory().unwrap().clone();
+    directory.generation += 1;
+    let mut voter = directory.voters[&region("eu-west-1")].clone();
+    voter.incarnation = kms_types::Incarnation::from_random([9; 16]);
+    directory.voters.insert(region("sa-east-1"), voter);
+    f.run(Command::CommitDirectory(Box::new(directory)));
+    let (mut env, state) = f.env();
+    let command = identity_replication(state, &mut env, 1).unwrap().command;
+    assert!(
+        matches!(command, Command::ProposeRecord { record, .. } if record.joining_members().count() == 2)
+    );
+}
+
 /// An evicted Region stays out, until it has a new history.
 #[test]
 fn the_identity_key_does_not_go_back_to_a_region_that_was_evicted() {

@@ -28,13 +28,13 @@ impl Machine {
             self.deletions.look_at(cx, *key);
         }
         self.learning.forget_known(cx);
-        if !is_first {
+        if !is_first && cx.state.has_vote() {
             learn::push(cx, &changed);
         } else if changed
             .iter()
             .any(|key| cx.committed_as_primary(key).is_some())
         {
-            // A new leader does not know which records its predecessor has pushed.
+            // A new leader or a restored Region sees records that the others may long have.
             hint_records(cx);
         }
     }

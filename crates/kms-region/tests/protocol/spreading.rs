@@ -99,6 +99,42 @@ fn a_new_leader_pulls_only_what_it_has_missed() {
 }
 
 #[test]
+fn different_tombstones_of_a_key_have_one_digest() {
+    let mut world = quiet(&FIVE, 20);
+    for (n, name) in (10..).zip(FIVE) {
+        let mut record = world.committed(name);
+        (record.version.n, record.phase) = (n, kms_state::Phase::Destroyed);
+        record.members.clear();
+        world.run(
+            name,
+            Command::CommitRecords {
+                records: vec![record],
+            },
+        );
+    }
+    world.settle(3_000);
+    world.committed_copies = 0;
+    world.restart("c");
+    world.settle(3_000);
+    assert_eq!(world.committed_copies, 0);
+}
+
+#[test]
+fn other_changes_do_not_prolong_the_wait_for_a_silent_member() {
+    let mut world = World::new(&FIVE);
+    world.stop("c");
+    let joining = world
+        .committed("a")
+        .replicate_all(["b", "c"].map(|it| (region(it), seed(0))));
+    world.propose("a", joining.unwrap(), None);
+    for _ in 0..5 {
+        touch(&mut world, "a", &key_id());
+        world.settle(200);
+    }
+    assert!(world.committed("a").is_active_member(&region("b")));
+}
+
+#[test]
 fn a_digest_goes_only_to_a_region_that_can_read_it() {
     let digest = Default::default();
     let pull = Message::DigestPull {
@@ -274,6 +310,9 @@ fn play(world: &mut World, backup: &State, fault: Fault, victim: &str, keys: &[K
         Fault::MissedTombstone => {
             world.settle(15_000);
             let key = keys[0];
+            let is_gone =
+                |world: &World, at| world.state(at).committed(&key).unwrap().is_destroyed();
+            let was_gone = is_gone(world, "d");
             for at in ["a", "b"] {
                 world.run(
                     at,
@@ -288,7 +327,7 @@ fn play(world: &mut World, backup: &State, fault: Fault, victim: &str, keys: &[K
             world.cut_off("d");
             world.pass_days(8);
             world.settle(3_000);
-            assert!(world.state("c").committed(&key).unwrap().is_destroyed());
+            assert!(is_gone(world, "c") && is_gone(world, "d") == was_gone);
         }
         Fault::UnsafePromotion => {
             world.safe = false;

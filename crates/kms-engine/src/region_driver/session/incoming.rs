@@ -77,6 +77,7 @@ impl Session {
                 }
                 exchange.drop_unprotected_material(&view.state, &from, &mut message);
                 match message {
+                    Message::Learn { .. } if self.machine.is_backlogged() => return,
                     Message::StopPoll(poll) => return self.take_stop_poll(from, poll),
                     Message::StopReply(reply) => return self.take_stop_reply(&view, &from, reply),
                     Message::AskHoldings => return self.tell_holdings(view, from),

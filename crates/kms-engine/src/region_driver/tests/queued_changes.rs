@@ -1,13 +1,13 @@
 //! The queue of a key's changes, in paused time. No driver runs, so a test commits records itself.
 
 use futures::{FutureExt, future::join_all};
-use kms_state::Command;
+use kms_state::{Command, ReplicaSeed};
 use std::{cell::RefCell, time::Duration};
 use tokio::time::sleep;
 
 use super::{
     super::OwnRegion,
-    deployment::{Deployment, key_id},
+    deployment::{Deployment, key_id, region, requested},
 };
 use crate::change_queue::{
     ChangeKind::{Local, Shared},
@@ -50,13 +50,13 @@ async fn race(calls: usize, round_trip_ms: u64) -> (Vec<usize>, Vec<WaitError>) 
 
 #[tokio::test(start_paused = true)]
 async fn calls_wait_in_order_while_the_key_makes_progress() {
-    assert_eq!(race(35, 300).await, ((0..35).collect(), vec![]));
+    assert_eq!(race(35, 250).await, ((0..35).collect(), vec![]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_or_slow_queue_does_not_blame_other_regions() {
     assert_eq!(race(66, 100).await.1, [WaitError::Crowded; 2]);
-    assert_eq!(race(8, 2_000).await.1, [WaitError::Crowded; 2]);
+    assert_eq!(race(8, 1_900).await.1, [WaitError::Crowded; 2]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -87,4 +87,28 @@ async fn a_call_that_waits_for_a_member_lets_the_next_one_pass() {
         change(&world, 100).await;
     });
     assert_eq!(waited, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_call_in_front_is_not_blamed_on_other_regions() {
+    let (_world, queues) = with_a_key();
+    let [_first, mut second] = [(); 2].map(|()| queues.join(key_id(1), Shared).unwrap());
+    assert_eq!(second.wait_for_turn().await, Err(WaitError::Crowded));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_joining_member_goes_first_but_blocks_nobody() {
+    let (world, queues) = with_a_key();
+    let seed = ReplicaSeed {
+        policy: "{}".into(),
+        description: "x".repeat(70_000),
+        tags: Default::default(),
+        requested: requested(),
+    };
+    let base = world.committed("a", key_id(1)).unwrap();
+    let records = vec![base.replicate(region("b"), seed).unwrap()];
+    world.site("a").log.run(Command::CommitRecords { records });
+    let mut ticket = queues.join(key_id(1), Shared).unwrap();
+    assert_eq!(ticket.wait_for_turn().now_or_never(), None);
+    assert_eq!(ticket.wait_for_turn().await, Ok(()));
 }
