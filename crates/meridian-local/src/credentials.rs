@@ -18,8 +18,7 @@ pub const ACCESS_KEY_ID: &str = "test";
 pub const SECRET_ACCESS_KEY: &str = "test";
 /// The first account.
 pub const ACCOUNT: &str = "000000000000";
-/// Access key id and secret of a second account, for calls between accounts.
-pub const SECOND_ACCESS_KEY: &str = "second";
+pub use meridian_services::SECOND_ACCESS_KEY;
 /// The second account.
 pub const SECOND_ACCOUNT: &str = "111111111111";
 
