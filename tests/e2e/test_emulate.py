@@ -155,12 +155,13 @@ def test_a_seed_outlasts_the_reset_of_an_emulator_whose_end_is_unhealthy(minista
 
 @pytest.mark.full
 def test_the_emulators_hosts_and_access_keys_keep_their_meaning(moto, container):
-    with container.run("--drop-in-remote", MERIDIAN_EMULATOR=moto, KMS_REGION=services.HOME):
+    with container.run("--drop-in-remote", MERIDIAN_EMULATOR=moto, KMS_REGION=services.HOME, LOCALSTACK_HOST="kms.ci"):
         container.wait_for("Ready.")
         dummy = Caller(container.url(4566), "dummy")
         dummy("s3").create_bucket(Bucket="site")
         dummy("s3").put_object(Bucket="site", Key="health", Body=b"the application's", ACL="public-read")
         assert container.get(4566, "/health", Host="site.localhost") == (200, "the application's")
+        assert container.get(4566, "/ready", Host="kms.ci")[0] == 200
         assert container.get(4566, "/ready", Host="shop.example")[0] != 200
         for host, path in [("kms", "/health"), ("kms.localhost", "/health"), ("a.elb.example", "/_localstack/health")]:
             status, body = container.get(4566, path, Host=host)

@@ -16,7 +16,9 @@ use crate::{
 pub const MAX_CONCURRENT: usize = 16;
 /// The time before the first line of progress, and between two.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
-/// For each Region, so that 36 Regions stay below the usual limit of 1,024 open files.
+/// The usual limit, but macOS starts with 256.
+const OPEN_FILES: u64 = 1_024;
+/// For each Region, so that 36 Regions stay below [`OPEN_FILES`].
 const MAX_CONNECTIONS: usize = 24;
 
 /// Yields the results of `work` in the order of `items`, and reports `WHAT: 120 of 5000`.
@@ -66,12 +68,14 @@ impl Progress {
 /// Retries the concurrent reads of one Region. Throttled ones take turns, and new ones wait behind
 /// them, so that they do not use up their attempts in a race for the same quota.
 pub struct ThrottleQueue {
-    turn: Mutex<()>,
+    /// `true` once a turn was throttled to its end. Later reads then pause side by side.
+    turn: Mutex<bool>,
     connections: Semaphore,
 }
 
 impl Default for ThrottleQueue {
     fn default() -> Self {
+        kms_os::platform::raise_open_file_limit(OPEN_FILES);
         Self {
             turn: Mutex::default(),
             connections: Semaphore::new(MAX_CONNECTIONS),
@@ -90,8 +94,15 @@ impl ThrottleQueue {
             drop(self.turn.lock().await);
             match attempt().await {
                 Err(error) if error.is_throttled() => {
-                    let _turn = self.turn.lock().await;
-                    with_retries(&PAUSES, CallError::is_throttled, &attempt).await
+                    let mut is_spent = self.turn.lock().await;
+                    // Waiting out each key in turn would take hours.
+                    if *is_spent {
+                        drop(is_spent);
+                        return with_retries(&PAUSES, CallError::is_throttled, &attempt).await;
+                    }
+                    let result = with_retries(&PAUSES, CallError::is_throttled, &attempt).await;
+                    *is_spent = result.as_ref().is_err_and(CallError::is_throttled);
+                    result
                 }
                 result => result,
             }
@@ -148,7 +159,8 @@ mod tests {
     async fn a_quota_that_serves_one_caller_serves_a_visit_and_a_spent_one_fails_it() {
         for (seconds_per_request, served) in [(1, 20), (3600, 1)] {
             let queue = ThrottleQueue::default();
-            let refill = Cell::new(Instant::now());
+            let began = Instant::now();
+            let refill = Cell::new(began);
             let attempt = || async {
                 sleep(Duration::from_millis(10)).await;
                 if Instant::now() < refill.get() {
@@ -169,6 +181,7 @@ mod tests {
                 .collect()
                 .await;
             assert_eq!(results.iter().flatten().count(), served);
+            assert!(began.elapsed() < Duration::from_secs(45), "in paused time");
         }
     }
 }

@@ -64,7 +64,7 @@ pub enum LocalCommand {
     /// Save the cluster's data for `reset`.
     #[command(after_help = snapshot::EXAMPLES)]
     Snapshot(snapshot::SnapshotArgs),
-    /// Return to the snapshot: later keys, faults and time are discarded.
+    /// Return to the snapshot: later keys and time are discarded, and faults end.
     #[command(after_help = snapshot::EXAMPLES)]
     Reset(snapshot::ResetArgs),
     /// Show Region time, or advance it to trigger rotations and deletions.

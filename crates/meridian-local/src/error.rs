@@ -137,6 +137,12 @@ pub enum SpecError {
     /// One name for two Regions.
     #[error("Region {0} is named twice")]
     NamedTwice(Region),
+    /// The witness has the name of a data Region.
+    #[error(
+        "Region {0} is named twice, as a data Region and as the witness; choose another \
+         with --witness REGION"
+    )]
+    WitnessHoldsData(Region),
     /// The block of ports would end above the highest.
     #[error("{count} ports starting at --port {base} do not fit below 65536")]
     PortsTooHigh {

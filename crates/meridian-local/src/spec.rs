@@ -82,6 +82,9 @@ impl ClusterSpec {
         all.sort();
         let twice = all.windows(2).find(|pair| pair.first() == pair.last());
         match twice.and_then(|pair| pair.first()) {
+            Some(region) if self.witness.as_ref() == Some(region) => {
+                Err(SpecError::WitnessHoldsData((*region).clone()))
+            }
             Some(region) => Err(SpecError::NamedTwice((*region).clone())),
             None => Ok(()),
         }

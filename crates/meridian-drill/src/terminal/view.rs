@@ -75,8 +75,11 @@ impl RegionView {
     }
 }
 
+/// The Regions in the worst state are shown, and the others counted.
+const MAX_REGIONS: usize = 17;
+
 impl View {
-    /// At most 20 lines, since a cluster has at most 16 Regions.
+    /// At most 21 lines, because only lines on the screen can be redrawn.
     pub fn lines(&self) -> Vec<Line> {
         let mut regions: Vec<&RegionView> = self.regions.iter().collect();
         regions.sort_by_key(|region| {
@@ -105,7 +108,16 @@ impl View {
             text: self.calls.clone(),
             colour: Colour::Dim,
         };
-        let regions = regions.into_iter().map(RegionView::line);
+        let hidden = regions.len().saturating_sub(MAX_REGIONS);
+        let more = (hidden > 0).then(|| Line {
+            text: format!("and {hidden} more"),
+            colour: Colour::Dim,
+        });
+        let regions = regions
+            .into_iter()
+            .take(MAX_REGIONS)
+            .map(RegionView::line)
+            .chain(more);
         let lines = std::iter::once(title).chain(regions).chain(changes);
         lines.chain([calls]).map(Line::cut).collect()
     }
@@ -161,7 +173,7 @@ mod tests {
 
     #[test]
     fn the_largest_cluster_fits_on_the_smallest_terminal() {
-        let names = (1..=16).map(|number| format!("ap-southeast-{number}"));
+        let names = (1..=36).map(|number| format!("ap-southeast-{number}"));
         let view = View {
             title: "x".repeat(300),
             regions: names.map(|name| region(&name, 0, 123_456_789)).collect(),

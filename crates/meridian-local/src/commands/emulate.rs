@@ -108,6 +108,7 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
     cluster.serving.listen = Some(address).filter(|it| !it.is_loopback());
     cluster.serving.trusts_remote = cluster.serving.is_open();
     cluster.serving.account = Some(AccountId::LOCAL);
+    cluster.serving.names.extend(plan.own_name.clone());
     cluster.save(&dir)?;
     warn_if_trusting(&cluster);
     let hooks = hook_runner(args, EmulatorStatus::starting(&plan, found), &dir, &cluster);

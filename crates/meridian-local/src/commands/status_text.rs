@@ -24,7 +24,8 @@ pub(super) fn render(status: &ClusterStatus) -> String {
     if let Some(console) = &status.console {
         let _ = writeln!(text, "console    {console}");
     }
-    if status.regions.len() > MAX_DETAILED_REGIONS {
+    let is_overview = status.regions.len() > MAX_DETAILED_REGIONS;
+    if is_overview {
         render_overview(&mut text, &status.regions);
     } else {
         for region in &status.regions {
@@ -36,10 +37,11 @@ pub(super) fn render(status: &ClusterStatus) -> String {
     }
     if !status.faults.is_empty() {
         text.push_str("\nactive faults\n");
-        for fault in status.faults.iter().take(MAX_FAULTS) {
+        let shown = if is_overview { MAX_FAULTS } else { usize::MAX };
+        for fault in status.faults.iter().take(shown) {
             let _ = writeln!(text, "  {fault}");
         }
-        if let more @ 1.. = status.faults.len().saturating_sub(MAX_FAULTS) {
+        if let more @ 1.. = status.faults.len().saturating_sub(shown) {
             let _ = writeln!(text, "  and {more} more; `meridian local faults` lists all");
         }
     }

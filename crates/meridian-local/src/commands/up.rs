@@ -294,18 +294,15 @@ async fn start(
     cluster: Cluster,
     restart: Restart,
     direct: bool,
+    has_seed: bool,
 ) -> Result<Running, Error> {
     let carriage = if direct {
         Carriage::Direct
     } else {
         Carriage::Supervisor
     };
-    // An emulator has health routes of its own.
-    let status = cluster
-        .serving
-        .services
-        .is_none()
-        .then(EmulatorStatus::awaiting_seed);
+    let has_emulator = cluster.serving.services.is_some();
+    let status = (has_seed || !has_emulator).then(|| EmulatorStatus::awaiting_seed(has_emulator));
     running::start_with_status(dir, cluster, restart, carriage, status).await
 }
 
@@ -313,7 +310,14 @@ async fn start(
 async fn foreground(dir: &DataDir, cluster: Cluster, age: Age, args: &UpArgs) -> Result<(), Error> {
     // Before the first node starts, so that an early Ctrl-C stops nodes in order as well.
     let mut signals = Signals::new(Hangup::Stops)?;
-    let running = start(dir, cluster, restart(args), args.direct).await?;
+    let running = start(
+        dir,
+        cluster,
+        restart(args),
+        args.direct,
+        args.seed.is_some(),
+    )
+    .await?;
     let _interfaces = args.interfaces.start(dir, &running.cluster)?;
     // Now, and not when all is well: the page shows how the nodes come up.
     if let Some(address) = console_address::address(dir).filter(|_| !args.json) {
@@ -522,7 +526,8 @@ pub(super) async fn supervise(args: &SuperviseArgs) -> Result<(), Error> {
     };
     let mut cluster = Cluster::open(&dir)?;
     cluster.serving.trusts_remote = args.drop_in_remote;
-    let running = start(&dir, cluster, restart, args.direct).await?;
+    // `up --detach` applies a seed itself, and returns only afterwards.
+    let running = start(&dir, cluster, restart, args.direct, false).await?;
     let _interfaces = args.interfaces.start(&dir, &running.cluster)?;
     let stopping = running.stopping();
     tokio::select! {

@@ -22,6 +22,8 @@ pub(super) struct Progress {
     pub(super) hooks: Vec<Hook>,
     pub(super) completed: BTreeSet<HookStage>,
     is_seeded: bool,
+    /// The emulator has health routes of its own, which are only held back for the seed.
+    defers_to_emulator: bool,
     /// `true` once the service has had a request.
     services: BTreeMap<String, bool>,
 }
@@ -44,14 +46,16 @@ impl EmulatorStatus {
             hooks: Vec::new(),
             completed: [HookStage::Boot, HookStage::Start, HookStage::Ready].into(),
             is_seeded: true,
+            defers_to_emulator: false,
             services: OWN_SERVICES.map(|name| (name.to_owned(), false)).into(),
         })))
     }
 
     /// Like [`Self::without_hooks`], but unhealthy until [`Self::note_seeded`].
-    pub(crate) fn awaiting_seed() -> Arc<Self> {
+    pub(crate) fn awaiting_seed(has_emulator: bool) -> Arc<Self> {
         let status = Self::without_hooks();
         status.progress().is_seeded = false;
+        status.progress().defers_to_emulator = has_emulator;
         status
     }
 
@@ -73,6 +77,13 @@ impl EmulatorStatus {
     /// Returns `None` for any other route. `serves` says whether a Region takes requests now.
     pub(crate) fn respond(&self, uri: &Uri, serves: bool) -> Option<Response<Bytes>> {
         let progress = self.progress();
+        if progress.defers_to_emulator {
+            let path = uri.path().trim_end_matches('/');
+            let is_probe = ["", "/moto-api"].contains(&path)
+                || ["/health", "/ready"].iter().any(|it| path.ends_with(it));
+            return (is_probe && !progress.is_seeded)
+                .then(|| plain_response(StatusCode::SERVICE_UNAVAILABLE));
+        }
         let serves = serves && progress.is_seeded;
         let status = |is_good| {
             if is_good {
@@ -168,7 +179,15 @@ mod tests {
             "/_localstack/init/ready",
         ] {
             assert_eq!(get(&status, path, true).0, 200);
-            assert_eq!(get(&EmulatorStatus::awaiting_seed(), path, true).0, 503);
+            for has_emulator in [false, true] {
+                let awaiting = EmulatorStatus::awaiting_seed(has_emulator);
+                assert_eq!(get(&awaiting, path, true).0, 503);
+                awaiting.note_seeded();
+                assert_eq!(
+                    awaiting.respond(&Uri::from_static(path), true).is_none(),
+                    has_emulator
+                );
+            }
             let (code, body) = get(&status, path, false);
             assert!(
                 code == 503 && !body.contains("available") && !body.contains("true"),

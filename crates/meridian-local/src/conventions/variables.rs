@@ -11,6 +11,7 @@ use std::{
     path::{Path, PathBuf},
     str::FromStr,
 };
+use tokio_rustls::rustls::pki_types::DnsName;
 
 use crate::{
     credentials::parse_account,
@@ -38,6 +39,8 @@ const KMS_REGION: [&str; 2] = ["KMS_REGION", "REGION"];
 pub(crate) struct EmulationPlan {
     /// Where to listen under `--drop-in-remote`.
     pub(crate) address: IpAddr,
+    /// The host name under which clients know the container.
+    pub(crate) own_name: Option<String>,
     pub(crate) localstack_ports: Vec<u16>,
     pub(crate) local_kms: LocalKmsPlan,
     /// `None` if the user has chosen no token, without which nobody could call it.
@@ -96,6 +99,12 @@ impl EmulationPlan {
             address: places
                 .first()
                 .map_or(Ipv4Addr::UNSPECIFIED.into(), |(address, _)| *address),
+            own_name: variables
+                .get(&["LOCALSTACK_HOST", "HOSTNAME_EXTERNAL"])
+                .and_then(|(_, it)| {
+                    Some(it.parse::<http::Uri>().ok()?.host()?.to_ascii_lowercase())
+                })
+                .filter(|it| DnsName::try_from(it.as_str()).is_ok()),
             localstack_ports: distinct(places.iter().map(|(_, port)| *port)),
             control_port: variables
                 .get(&[crate::control_api::TOKEN_VARIABLE])
@@ -346,6 +355,16 @@ mod tests {
         let denied = |_: &Path| Err(io::ErrorKind::PermissionDenied.into());
         let plan = EmulationPlan::new(&|_| None, denied, true).unwrap();
         assert!(plan.emulator.emulator.is_none() && plan.local_kms.seed.is_some());
+    }
+
+    #[test]
+    fn the_containers_name_comes_without_its_port() {
+        let name = |line| plan(line, false).unwrap().own_name;
+        assert_eq!(
+            name("LOCALSTACK_HOST=KMS.default:4566").as_deref(),
+            Some("kms.default")
+        );
+        assert_eq!(name("LOCALSTACK_HOST=[::1]:4566"), None);
     }
 
     #[test]
