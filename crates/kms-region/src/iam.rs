@@ -23,6 +23,10 @@ use crate::{Message, context::Context, message::batches, pending::Pending, pull:
 #[derive(Debug, Clone, Default)]
 pub(crate) struct IdentitySync {
     next_pull: Timestamp,
+    /// Until then a pull is fetching changes, which another pull would fetch again.
+    fetching_until: Timestamp,
+    /// The home has announced changes since the last pull.
+    has_news: bool,
     /// A change is in the own log and its outcome is not known.
     proposed: bool,
     /// The home's newest position, as it said last.
@@ -127,6 +131,10 @@ impl IdentitySync {
         self.next_pull = cx.now.plus_millis(cx.config.pull_ms);
         let identity = cx.state.identity();
         let position = identity.position().clone();
+        self.has_news = false;
+        if self.newest > position {
+            self.fetching_until = self.next_pull;
+        }
         let copy = identity.incoming();
         cx.send(home, Message::IdentityPull { position, copy });
     }
@@ -153,9 +161,11 @@ impl IdentitySync {
 
     pub(crate) fn on_hint(&mut self, cx: &Context, from: &Region, position: Position) {
         if followed_home(cx) == Some(from) {
-            self.next_pull = match position == *cx.state.identity().position() {
-                true => quiet_until(cx, self.next_pull),
-                false => cx.now,
+            let is_news = position != *cx.state.identity().position();
+            self.has_news |= is_news;
+            self.next_pull = match is_news {
+                true => cx.now.max(self.fetching_until),
+                false => quiet_until(cx, self.next_pull),
             };
             self.newest = position;
         }
@@ -209,6 +219,7 @@ impl IdentitySync {
         if followed_home(cx) != Some(from) {
             return;
         }
+        self.end_fetch(cx);
         self.newest = newest;
         let own = cx.state.identity().position();
         if self.newest == *own {
@@ -220,8 +231,16 @@ impl IdentitySync {
         }
     }
 
+    fn end_fetch(&mut self, cx: &Context) {
+        self.fetching_until = cx.now;
+        if self.has_news {
+            self.next_pull = cx.now;
+        }
+    }
+
     pub(crate) fn on_part(&mut self, cx: &mut Context, from: &Region, copy: IdentityCopy) {
         if followed_home(cx) == Some(from) {
+            self.end_fetch(cx);
             self.newest = self.newest.clone().max(copy.position.clone());
             self.propose(cx, Command::ReplaceIdentity(Box::new(copy)));
         }

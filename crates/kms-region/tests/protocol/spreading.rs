@@ -135,6 +135,24 @@ fn other_changes_do_not_prolong_the_wait_for_a_silent_member() {
 }
 
 #[test]
+fn each_iam_change_of_a_burst_travels_once_and_without_a_timer() {
+    let mut world = World::with_identity(&["a", "b", "w"]);
+    let mut copies = 0;
+    for step in 0..20 {
+        if step < 10 {
+            super::identity::put(&mut world, "a", &format!("user{step}"), "1");
+        }
+        for (.., message, _) in &world.net {
+            if let Message::IdentityChanges { entries, .. } = message {
+                copies += entries.len();
+            }
+        }
+        deliver_all(&mut world);
+    }
+    assert_eq!((world.state("b").identity().len(), copies), (10, 10));
+}
+
+#[test]
 fn a_digest_goes_only_to_a_region_that_can_read_it() {
     let digest = Default::default();
     let pull = Message::DigestPull {
