@@ -70,6 +70,11 @@ def test_an_evicted_region_is_an_alarm_until_it_is_readmitted(tmp_path):
         site.run("status", "--if-lost", variables=site.api_variables())
         assert "RegionReadmit" in audit_log(site, EAST)
 
+        site.kms(EAST).tag_resource(KeyId=key, Tags=[{"TagKey": "x", "TagValue": "y"}])
+        for lost, problem, command in ((WEST, "has an additional tag", "diff"), (EAST, "lacks a tag", "sync")):
+            (found,) = (it for it in prediction.forecast(site, lost)["findings"] if it["kind"] == "tags_differ")
+            assert problem in found["problem"] and f"key {command} " in found["fix"] and "--prune" not in found["fix"]
+
         site.kill(EAST)
         assert f"If {WITNESS} is lost next:\n  fails: no majority" in site.run(*PROMOTE, "--kit", site.kit).stderr
         site.kms(WEST).decrypt(KeyId="alias/app", CiphertextBlob=blob)

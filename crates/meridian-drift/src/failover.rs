@@ -10,6 +10,7 @@ use crate::{
     api::{ApiArgs, KmsApi},
     comparison::{KeyComparison, RegionVerdict},
     difference::Difference,
+    plan::is_synced_by_default,
     settings::{RegionalKey, SettingsByRegion, SettingsReader},
 };
 
@@ -25,6 +26,20 @@ pub enum AccessGap {
     Grant,
     Permission,
     Tag,
+    TagValue,
+    /// Only the replica has the tag.
+    ExtraTag,
+}
+
+/// A gap in one Region.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ReplicaGap {
+    /// The Region of the replica.
+    pub region: String,
+    /// How it differs.
+    pub gap: AccessGap,
+    /// Whether a sync without `--prune` closes the gap, and takes nothing from the replica.
+    pub is_safe_to_sync: bool,
 }
 
 impl ReplicaComparer {
@@ -66,7 +81,7 @@ impl ReplicaComparer {
         key: &str,
         from: &str,
         settings: &SettingsByRegion,
-    ) -> Vec<Result<(String, AccessGap), String>> {
+    ) -> Vec<Result<ReplicaGap, String>> {
         let comparison = match KeyComparison::new(key, from, settings) {
             Ok(comparison) => comparison,
             Err(error) => return vec![Err(error.to_string())],
@@ -79,12 +94,9 @@ impl ReplicaComparer {
                 RegionVerdict::Unknown { reason } | RegionVerdict::Undecidable { reason } => {
                     gaps.push(Err(format!("{region}: {reason}")))
                 }
-                RegionVerdict::Different { differences } => gaps.extend(
-                    differences
-                        .into_iter()
-                        .filter_map(gap)
-                        .map(|it| Ok((region.clone(), it))),
-                ),
+                RegionVerdict::Different { differences } => {
+                    gaps.extend(gaps_in(&region, &differences).into_iter().map(Ok))
+                }
             }
         }
         gaps
@@ -95,12 +107,34 @@ fn is_denial(error: &CallError) -> bool {
     matches!(error, CallError::Refused { code, .. } if code == "AccessDeniedException")
 }
 
+fn gaps_in(region: &str, differences: &[Difference]) -> Vec<ReplicaGap> {
+    // A sync applies every difference, not only the one for which it was suggested.
+    let loses_nothing = !differences.iter().any(is_lost_by_sync);
+    let gaps = differences.iter().filter_map(|difference| {
+        Some(ReplicaGap {
+            region: region.to_owned(),
+            gap: gap(difference.clone())?,
+            is_safe_to_sync: loses_nothing && is_synced_by_default(difference),
+        })
+    });
+    gaps.collect()
+}
+
+fn is_lost_by_sync(difference: &Difference) -> bool {
+    match difference {
+        Difference::Tag { actual, .. } => actual.is_some(),
+        Difference::Policy { missing, extra, .. } => has(extra, "Allow") || has(missing, "Deny"),
+        _ => difference.is_copy_of_revoked_grant(),
+    }
+}
+
+fn has(statements: &[Value], effect: &str) -> bool {
+    statements
+        .iter()
+        .any(|it| it.get("Effect").is_none_or(|it| it == effect))
+}
+
 fn gap(difference: Difference) -> Option<AccessGap> {
-    let has = |statements: &[Value], effect| {
-        statements
-            .iter()
-            .any(|it| it.get("Effect").is_none_or(|it| it == effect))
-    };
     match difference {
         Difference::MissingAlias { name } => Some(AccessGap::Alias(name)),
         Difference::AliasTarget { name, .. } => Some(AccessGap::AliasTarget(name)),
@@ -108,9 +142,56 @@ fn gap(difference: Difference) -> Option<AccessGap> {
         Difference::Policy { missing, extra, .. } => {
             (has(&missing, "Allow") || has(&extra, "Deny")).then_some(AccessGap::Permission)
         }
-        Difference::Tag { .. } | Difference::ExtraTag { .. } => Some(AccessGap::Tag),
+        Difference::Tag { actual: None, .. } => Some(AccessGap::Tag),
+        Difference::Tag { .. } => Some(AccessGap::TagValue),
+        Difference::ExtraTag { .. } => Some(AccessGap::ExtraTag),
         Difference::State { .. }
         | Difference::ExtraAlias { .. }
         | Difference::ExtraGrant { .. } => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sync_is_suggested_only_if_it_closes_the_gap_and_takes_nothing_away() {
+        let safe = |all: &[Difference]| {
+            Vec::from_iter(gaps_in("r", all).iter().map(|it| it.is_safe_to_sync))
+        };
+        let x = || "x".to_owned();
+        let alias = || Difference::MissingAlias { name: x() };
+        let tag = |actual| Difference::Tag {
+            name: x(),
+            expected: "y".into(),
+            actual,
+        };
+        let policy = |extra| Difference::Policy {
+            expected: json!({}),
+            actual: json!({}),
+            missing: Vec::new(),
+            extra: vec![extra],
+            key: RegionalKey {
+                arn: x(),
+                region: x(),
+            },
+            may_lock_out: false,
+        };
+        let extra = Difference::ExtraTag {
+            name: x(),
+            actual: x(),
+        };
+        let taken = Difference::AliasTarget {
+            name: x(),
+            actual: x(),
+        };
+        assert_eq!(safe(&[alias(), tag(None)]), [true, true]);
+        assert_eq!(safe(&[alias(), extra, taken]), [true, false, false]);
+        assert_eq!(safe(&[alias(), tag(Some(x()))]), [false, false]);
+        assert_eq!(
+            safe(&[alias(), policy(json!({"Effect": "Allow"}))]),
+            [false]
+        );
     }
 }

@@ -20,7 +20,7 @@ pub use access::access_beyond;
 pub use comparison::KeyComparison;
 pub use diff::{DIFF_EXAMPLES, DiffArgs, diff};
 pub use error::Error;
-pub use failover::{AccessGap, ReplicaComparer};
+pub use failover::{AccessGap, ReplicaComparer, ReplicaGap};
 pub use plan::{PlanOptions, SyncPlan};
 pub use settings::{KeySettings, SettingsByRegion};
 pub use sync::{SYNC_EXAMPLES, SyncArgs, sync};

@@ -242,6 +242,11 @@ impl SyncPlan {
     }
 }
 
+/// Returns whether a sync without `--prune` removes the difference, which holds for any key.
+pub(crate) fn is_synced_by_default(difference: &Difference) -> bool {
+    request("", difference, false).is_ok()
+}
+
 /// Returns the operation and the input that remove a difference, or the reason for leaving it.
 fn request(
     key: &str,

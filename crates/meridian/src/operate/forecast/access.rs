@@ -8,7 +8,7 @@ use kms_risk::{
     forecast::{Forecast, Risk},
 };
 use kms_types::{AccountId, KeyArn, KeyId};
-use meridian_drift::{AccessGap, ReplicaComparer};
+use meridian_drift::{AccessGap, ReplicaComparer, ReplicaGap};
 use shell_words::quote;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,7 +85,7 @@ pub(super) async fn compare(
         {
             for gap in ReplicaComparer::gaps(&key.to_string(), lost.as_str(), &settings) {
                 match gap {
-                    Ok((region, gap)) => target.add(forecast, key, [lost.as_str(), &region], &gap),
+                    Ok(gap) => target.add(forecast, key, lost.as_str(), &gap),
                     Err(why) => errors.extend([((account, key), why)]),
                 }
             }
@@ -153,40 +153,60 @@ impl ApiTarget<'_> {
         named.or(own.map(|it| &it.1.api_url)).map_or("", |it| it)
     }
 
-    fn add(&self, forecast: &mut Forecast, key: KeyId, [from, to]: [&str; 2], gap: &AccessGap) {
-        let (kind, what) = match gap {
-            AccessGap::Alias(name) => (Risk::AccessDiffers, name.as_str()),
-            AccessGap::AliasTarget(name) => (
-                Risk::AccessDiffers,
-                &*format!("{name}, which points to another key"),
-            ),
-            AccessGap::Grant => (Risk::AccessDiffers, "a grant"),
-            AccessGap::Permission => (Risk::AccessDiffers, "permissions of the key policy"),
-            AccessGap::Tag => (Risk::TagsDiffer, "the same tags, which policies may test"),
+    fn add(&self, forecast: &mut Forecast, key: KeyId, from: &str, found: &ReplicaGap) {
+        let to = found.region.as_str();
+        let access = |what: &str| (Risk::AccessDiffers, format!("lacks {what}"));
+        let tags = |what: &str| (Risk::TagsDiffer, format!("{what}, which policies may test"));
+        let (kind, what) = match &found.gap {
+            AccessGap::Alias(name) => access(name),
+            AccessGap::AliasTarget(name) => access(&format!("{name}, which points to another key")),
+            AccessGap::Grant => access("a grant"),
+            AccessGap::Permission => access("permissions of the key policy"),
+            AccessGap::Tag => tags("lacks a tag"),
+            AccessGap::TagValue => tags("has another value for a tag"),
+            AccessGap::ExtraTag => tags("has an additional tag"),
         };
         let mut words = Vec::from_iter(
             self.bundle
                 .iter()
                 .map(|it| format!("AWS_CA_BUNDLE={}", quote(it))),
         );
-        words.push(format!("meridian key sync KEY --from {from} --to {to}"));
+        words.push(match found.is_safe_to_sync {
+            true => format!("meridian key sync KEY --from {from} --to {to}"),
+            false => format!("meridian key diff KEY --from {from}"),
+        });
+        // `key diff` reads every Region of the key.
+        let holders = self
+            .facts
+            .regions
+            .iter()
+            .filter(|it| it.1.keys.contains_key(&key));
+        let regions = match found.is_safe_to_sync {
+            true => vec![from, to],
+            false => holders
+                .map(|it| it.0.as_str())
+                .filter(|it| !self.url(it).is_empty())
+                .collect(),
+        };
         words.extend(
-            matches!(gap, AccessGap::AliasTarget(_) | AccessGap::Tag).then(|| "--prune".into()),
+            regions
+                .iter()
+                .map(|it| format!("--endpoint {it}={}", quote(self.url(it)))),
         );
-        words.extend([from, to].map(|it| format!("--endpoint {it}={}", quote(self.url(it)))));
         words.extend(
             self.args
                 .profile
                 .iter()
                 .map(|it| format!("--profile {}", quote(it))),
         );
-        words.extend(
-            (*gap == AccessGap::Permission)
-                .then(|| "# if the policy tests its Region, edit it instead".into()),
-        );
+        if !found.is_safe_to_sync {
+            words.push("# then decide which Region is right".into());
+        } else if found.gap == AccessGap::Permission {
+            words.push("# if the policy tests its Region, edit it instead".into());
+        }
         forecast.add(
             kind,
-            format!("the replica in {to} lacks {what}"),
+            format!("the replica in {to} {what}"),
             words.join(" "),
             Some(key),
         );
