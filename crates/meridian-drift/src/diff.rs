@@ -51,8 +51,12 @@ struct DiffReport {
     unchecked: BTreeMap<String, String>,
 }
 
-/// Runs `key diff`.
-pub async fn diff(args: &DiffArgs, environment: AwsEnvironment) -> Result<(), Error> {
+/// Runs `key diff`. For a key in more than `max_detailed_regions`, equal results are printed once.
+pub async fn diff(
+    args: &DiffArgs,
+    environment: AwsEnvironment,
+    max_detailed_regions: usize,
+) -> Result<(), Error> {
     let api = KmsApi::new(&args.api, environment);
     let from = args.from.as_deref();
     let report = match &args.key {
@@ -87,7 +91,7 @@ pub async fn diff(args: &DiffArgs, environment: AwsEnvironment) -> Result<(), Er
         "searched": report.searched,
         "unchecked": report.unchecked,
     });
-    say::answer(args.json, &output, || report.print());
+    say::answer(args.json, &output, || report.print(max_detailed_regions));
     result
 }
 
@@ -126,7 +130,7 @@ async fn compare_all(api: &KmsApi, from: Option<&str>) -> Result<DiffReport, Err
 }
 
 impl DiffReport {
-    fn print(&self) {
+    fn print(&self, max_detailed_regions: usize) {
         for KeyComparison {
             key,
             from,
@@ -142,31 +146,85 @@ impl DiffReport {
             if state != "Enabled" {
                 say!("  {from}: state is {}", escape_text(state));
             }
-            for (region, verdict) in regions {
-                match verdict {
-                    RegionVerdict::Same => say!("  {region}: same"),
-                    RegionVerdict::Unknown { reason } | RegionVerdict::Undecidable { reason } => {
-                        say!("  {region}: could not check: {}", escape_text(reason));
-                    }
-                    RegionVerdict::Different { differences } => {
-                        say!("  {region}: different");
-                        differences
-                            .iter()
-                            .for_each(|difference| say!("    {difference}"));
-                    }
-                }
+            for line in verdict_lines(regions, regions.len() >= max_detailed_regions) {
+                say!("  {line}");
             }
             region_dependent.print();
         }
         for (subject, reason) in &self.unchecked {
             say!("{subject}: could not check: {}", escape_text(reason));
         }
-        if !self.searched.is_empty() {
-            let regions = Vec::from_iter(self.searched.iter().cloned()).join(", ");
-            say!(
-                "Searched {regions}. Multi-Region keys compared: {}.",
+        self.search_summary().iter().for_each(|it| say!("{it}"));
+    }
+
+    fn search_summary(&self) -> Option<String> {
+        let listed = self
+            .searched
+            .iter()
+            .filter(|it| !self.unchecked.contains_key(*it));
+        match Vec::from_iter(listed.cloned()).as_slice() {
+            [] if self.searched.is_empty() => None,
+            [] => Some("No Region could be searched; name another with --from REGION.".into()),
+            regions => Some(format!(
+                "Searched {}. Multi-Region keys compared: {}.",
+                regions.join(", "),
                 self.keys.len()
-            );
+            )),
         }
+    }
+}
+
+fn verdict_lines(regions: &BTreeMap<String, RegionVerdict>, merges: bool) -> Vec<String> {
+    let mut groups: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for (region, verdict) in regions {
+        let text = match verdict {
+            RegionVerdict::Same => "same".to_owned(),
+            RegionVerdict::Unknown { reason } | RegionVerdict::Undecidable { reason } => {
+                format!("could not check: {}", escape_text(reason))
+            }
+            RegionVerdict::Different { differences } => {
+                let lines = differences.iter().map(|it| format!("\n    {it}"));
+                format!("different{}", String::from_iter(lines))
+            }
+        };
+        groups
+            .entry(((!merges).then_some(region), text))
+            .or_default()
+            .push(region);
+    }
+    groups
+        .iter()
+        .map(|((_, text), regions)| format!("{}: {text}", regions.join(", ")))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_equal_verdicts_are_merged() {
+        let mut regions = BTreeMap::from(["a", "b"].map(|it| (it.into(), RegionVerdict::Same)));
+        assert_eq!(verdict_lines(&regions, false), ["a: same", "b: same"]);
+        regions.insert(
+            "c".into(),
+            RegionVerdict::Unknown {
+                reason: "down".into(),
+            },
+        );
+        assert_eq!(
+            verdict_lines(&regions, true),
+            ["c: could not check: down", "a, b: same"]
+        );
+    }
+
+    #[test]
+    fn a_region_that_could_not_be_listed_is_not_called_searched() {
+        let mut report = DiffReport::default();
+        report.searched.insert("a".into());
+        report.unchecked.insert("a".into(), "down".into());
+        assert!(report.search_summary().unwrap().contains("--from REGION"));
+        report.searched.insert("b".into());
+        assert!(report.search_summary().unwrap().starts_with("Searched b."));
     }
 }

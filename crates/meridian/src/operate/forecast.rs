@@ -80,11 +80,14 @@ pub(super) async fn run(
         "unchecked": unchecked,
     });
     say::answer(as_json, &answer, || {
-        for (lost, forecast) in &forecasts {
-            say!(
-                "{}\n",
-                text::whole(&facts, lost, forecast, unchecked.is_empty())
-            );
+        let regions = Vec::from_iter(facts.directory.voters.keys().map(Region::as_str));
+        let printer = text::ForecastPrinter {
+            regions: &regions,
+            identity_home: facts.identity_home(),
+            is_complete: unchecked.is_empty(),
+        };
+        for paragraph in printer.paragraphs(&forecasts) {
+            say!("{paragraph}\n");
         }
         for what in &unchecked {
             say!("Could not check {}.", escape_text(what));
@@ -166,7 +169,7 @@ async fn collect(access: &Access, lost: Option<&Region>) -> Result<DeploymentFac
             Some(error) => error.to_string(),
             None if !serving.is_known && Some(region) != lost => "its addresses are unknown".into(),
             None => {
-                let why = "which does not serve this command and counts as lost";
+                let why = "which is down or unreachable, and counts as lost";
                 facts.unchecked.insert(region.clone(), why.into());
                 continue;
             }

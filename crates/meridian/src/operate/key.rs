@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 use kms_client::AwsEnvironment;
+use meridian_local::region_notes::MAX_DETAILED_REGIONS;
 
 use crate::{
     failure::Failure,
@@ -56,7 +57,10 @@ pub async fn run(command: KeyCommand) -> Result<(), Failure> {
         KeyCommand::Promote(args) => promote_key(args).await,
         KeyCommand::Rescue(args) => rescue::run(&args).await,
         KeyCommand::Diff(args) => {
-            Ok(meridian_drift::diff(&args, AwsEnvironment::of_process()).await?)
+            Ok(
+                meridian_drift::diff(&args, AwsEnvironment::of_process(), MAX_DETAILED_REGIONS)
+                    .await?,
+            )
         }
         KeyCommand::Sync(args) => {
             Ok(meridian_drift::sync(&args, AwsEnvironment::of_process()).await?)

@@ -17,7 +17,10 @@ use kms_types::{Region, Timestamp};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::{failure::Failure, operate::target::Target};
+use crate::{
+    failure::Failure,
+    operate::{grouping::grouped, target::Target},
+};
 
 const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
 
@@ -99,7 +102,11 @@ pub(super) async fn run(command: &KeyStopCommand) -> Result<(), Failure> {
             &args.key,
             args.timeout,
         )
-        .await?;
+        .await
+        .map_err(|error| match error {
+            KeyStopError::Unresolved(failures) => KeyStopError::Unresolved(merged(&failures)),
+            other => other,
+        })?;
         let report = match command {
             Stop(_) => key.stop().await?,
             Resume(_) => key.resume().await?,
@@ -154,6 +161,20 @@ pub(super) async fn run(command: &KeyStopCommand) -> Result<(), Failure> {
         _ => "The command may have taken effect in part; repeat it",
     };
     Err(KeyStopError::Unconfirmed { regions, advice }.into())
+}
+
+/// Merges the entries `REGION: REASON` that have the same reason. Unreachable Regions are retried
+/// until the timeout and so fail last, but they are the likely cause and belong first.
+fn merged(failures: &[String]) -> Vec<String> {
+    let entries = failures.iter().rev().map(|it| {
+        let (region, reason) = it.split_at(it.find(": ").unwrap_or_default());
+        (reason, region)
+    });
+    let merged = grouped(entries).into_iter().map(|(reason, mut regions)| {
+        regions.sort_unstable();
+        regions.join(", ") + reason
+    });
+    merged.collect()
 }
 
 fn to_table(report: &StopReport, last_uses: &LastUses) -> Table {
@@ -279,4 +300,15 @@ fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
     parse_duration(&text.to_lowercase())
         .filter(|timeout| !timeout.is_zero() && *timeout <= MAX_TIMEOUT)
         .ok_or("write a duration of at most 1h, such as `10s`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn equal_reasons_are_merged_after_the_region_that_timed_out() {
+        let failures = ["a: no key: check", "b: no key: check", "c: down"].map(String::from);
+        assert_eq!(merged(&failures), ["c: down", "a, b: no key: check"]);
+    }
 }

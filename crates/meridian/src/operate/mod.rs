@@ -6,6 +6,7 @@ pub mod audit;
 pub mod authz;
 pub mod console;
 pub(crate) mod forecast;
+mod grouping;
 pub mod key;
 pub mod key_error;
 pub mod key_list;

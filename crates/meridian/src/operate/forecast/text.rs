@@ -1,75 +1,131 @@
 //! A forecast as the operator reads it.
 
 use kms_os::{span::Span, table::escape_text};
-use kms_risk::{
-    facts::DeploymentFacts,
-    forecast::{Finding, Forecast},
-};
+use kms_risk::forecast::{Finding, Forecast};
 use kms_types::Region;
+use meridian_local::region_notes::MAX_DETAILED_REGIONS;
+
+use super::Forecasts;
+use crate::operate::grouping::grouped;
 
 const MAX_REGIONS: usize = 5;
 const MAX_KEYS: usize = 5;
 const MAX_FINDINGS: usize = 30;
 
-pub(super) fn whole(
-    facts: &DeploymentFacts,
-    lost: &Region,
-    forecast: &Forecast,
-    is_complete: bool,
-) -> String {
-    let verdict = match forecast.fails() {
-        true => "something FAILS",
-        false if is_complete => "no failure is found",
-        false => "the outcome is UNKNOWN",
-    };
-    let mut lines = vec![format!("If {lost} is lost, {verdict}.")];
-    lines.extend(
-        forecast
-            .majority_remains
-            .then(|| "A majority of Regions remains.".into()),
-    );
-    lines.extend(match forecast.identity_homes.as_slice() {
-        [] => None,
-        [home] if Some(home) == facts.identity_home() => Some(format!("IAM stays in {home}.")),
-        homes => Some(format!(
-            "IAM can move to {}.",
-            short_list(homes.iter(), "to")
-        )),
-    });
-    if forecast.usable_keys > 0 && !forecast.usable_in.is_empty() {
-        let mut counts = Vec::from_iter(&forecast.usable_in);
-        if counts.len() > MAX_REGIONS {
-            counts.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
-        }
-        let counts = counts
-            .iter()
-            .map(|(region, count)| format!("{count} in {region}"));
-        lines.push(format!(
-            "Its usable keys: {}. Of those, usable elsewhere: {}.",
-            forecast.usable_keys,
-            short_list(counts, "at most as many in")
-        ));
-    }
-    lines.extend(
-        forecast
-            .backup_age_ms
-            .map(|ms| format!("Its backup is {} old.", Span::from_ms(ms / 1_000 * 1_000))),
-    );
-    let findings = String::from_iter(forecast.findings.iter().take(MAX_FINDINGS).map(finding));
-    lines.join("\n  ") + &findings + &rest(forecast.findings.len(), MAX_FINDINGS)
+pub(super) struct ForecastPrinter<'a> {
+    pub(super) regions: &'a [&'a str],
+    pub(super) identity_home: Option<&'a Region>,
+    pub(super) is_complete: bool,
 }
 
-fn short_list(
-    regions: impl ExactSizeIterator<Item = impl std::fmt::Display>,
-    others: &str,
-) -> String {
-    match regions.len() {
-        0..=MAX_REGIONS => list(regions),
-        all => format!(
-            "{}, and {others} {} other Regions",
-            list(regions.take(1)),
-            all - 1
-        ),
+impl ForecastPrinter<'_> {
+    /// In a large deployment, Regions whose loss has the same consequences share a paragraph.
+    pub(super) fn paragraphs(&self, forecasts: &Forecasts) -> Vec<String> {
+        let groups = grouped(forecasts.iter().map(|(lost, forecast)| {
+            let problems =
+                Vec::from_iter(forecast.findings.iter().map(|it| (&it.problem, &it.keys)));
+            (
+                (
+                    self.is_detailed().then_some(lost),
+                    self.summary(forecast),
+                    problems,
+                ),
+                (lost, forecast),
+            )
+        }));
+        let paragraphs = groups.iter().filter_map(|((_, summary, _), group)| {
+            let ((lost, forecast), others) = group.split_first()?;
+            let mut text = format!("If {lost} is lost, {summary}");
+            if let Some(ms) = forecast.backup_age_ms.filter(|_| others.is_empty()) {
+                text += &format!(
+                    "\n  Its backup is {} old.",
+                    Span::from_ms(ms / 1_000 * 1_000)
+                );
+            }
+            text += &self.findings(&forecast.findings);
+            if !others.is_empty() {
+                let others = list(others.iter().map(|it| it.0));
+                text += &format!("\n  The same holds for each of: {others}.");
+                text += "\n  `--if-lost REGION` shows the details and fixes for one of them.";
+            }
+            Some(text)
+        });
+        paragraphs.collect()
+    }
+
+    fn is_detailed(&self) -> bool {
+        self.regions.len() <= MAX_DETAILED_REGIONS
+    }
+
+    /// Merges the findings that read the same except for the first Region that they name.
+    fn findings(&self, findings: &[Finding]) -> String {
+        let groups = grouped(findings.iter().enumerate().map(|(position, it)| {
+            let mut words = Vec::from_iter(it.problem.split([' ', ':']));
+            let named = words
+                .iter_mut()
+                .find(|word| !self.is_detailed() && self.regions.contains(word));
+            let region = named.map(std::mem::take);
+            (
+                (region.is_none().then_some(position), words, &it.keys),
+                (it, region),
+            )
+        }));
+        let shown = groups.iter().take(MAX_FINDINGS).filter_map(|(_, group)| {
+            let ((first, _), others) = group.split_first()?;
+            let mut text = finding(first);
+            if !others.is_empty() {
+                let others = list(others.iter().filter_map(|it| it.1));
+                text += &format!("\n    also in {others}; --json has the fix for each");
+            }
+            Some(text)
+        });
+        String::from_iter(shown) + &rest(groups.len(), MAX_FINDINGS)
+    }
+
+    fn summary(&self, forecast: &Forecast) -> String {
+        let verdict = match forecast.fails() {
+            true => "something FAILS",
+            false if self.is_complete => "no failure is found",
+            false => "the outcome is UNKNOWN",
+        };
+        let mut lines = vec![format!("{verdict}.")];
+        lines.extend(
+            forecast
+                .majority_remains
+                .then(|| "A majority of Regions remains.".into()),
+        );
+        lines.extend(match forecast.identity_homes.as_slice() {
+            [] => None,
+            [home] if Some(home) == self.identity_home => Some(format!("IAM stays in {home}.")),
+            homes => Some(format!("IAM can move to {}.", short_list(homes))),
+        });
+        if forecast.usable_keys > 0 && !forecast.usable_in.is_empty() {
+            let by_count = grouped(
+                forecast
+                    .usable_in
+                    .iter()
+                    .map(|(region, count)| (count, region)),
+            );
+            let counts = by_count.iter().map(|(count, regions)| match regions.len() {
+                0..=MAX_REGIONS => list(regions.iter().map(|it| format!("{count} in {it}"))),
+                all => format!("{count} in each of {all} Regions"),
+            });
+            lines.push(format!(
+                "Its usable keys: {}. Of those, usable elsewhere: {}.",
+                forecast.usable_keys,
+                list(counts)
+            ));
+        }
+        lines.join("\n  ")
+    }
+}
+
+fn short_list(regions: &[Region]) -> String {
+    match regions {
+        [first, others @ ..] if regions.len() > MAX_REGIONS => {
+            format!("{first}, and to {} other Regions", others.len())
+        }
+        _ => list(regions),
     }
 }
 
@@ -103,5 +159,54 @@ fn rest(count: usize, shown: usize) -> String {
     match count.saturating_sub(shown) {
         0 => String::new(),
         more => format!("\n    and {more} more in `status --if-lost --json`"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kms_risk::forecast::Risk;
+
+    fn paragraphs(count: usize) -> Vec<String> {
+        let all: Vec<Region> = (1..=count)
+            .map(|n| format!("us-east-{n}").parse().unwrap())
+            .collect();
+        let forecasts = all.iter().map(|lost| {
+            let mut forecast = Forecast {
+                usable_keys: 1,
+                ..Forecast::default()
+            };
+            forecast.add(Risk::Backup, "no backup", lost.as_str(), None);
+            for other in all.iter().filter(|it| *it != lost) {
+                forecast.usable_in.insert(other.clone(), 1);
+                if lost.as_str() == "us-east-1" {
+                    forecast.add(
+                        Risk::AccessDiffers,
+                        format!("{other} lacks it"),
+                        "sync",
+                        None,
+                    );
+                }
+            }
+            (lost.clone(), forecast)
+        });
+        let regions = Vec::from_iter(all.iter().map(Region::as_str));
+        ForecastPrinter {
+            regions: &regions,
+            identity_home: None,
+            is_complete: true,
+        }
+        .paragraphs(&forecasts.collect())
+    }
+
+    #[test]
+    fn equal_findings_and_forecasts_are_merged_above_six_regions() {
+        assert_eq!(paragraphs(6).len(), 6);
+        assert_eq!(paragraphs(6).concat().matches("lacks it").count(), 5);
+        let [primary, others] = paragraphs(7).try_into().unwrap();
+        assert_eq!(primary.matches("lacks it").count(), 1);
+        assert!(primary.contains("also in us-east-3, us-east-4"));
+        assert!(primary.contains("1 in each of 6 Regions"));
+        assert!(others.contains("each of: us-east-3, us-east-4"));
     }
 }

@@ -7,7 +7,8 @@ use kms_admin::{
     operator::{BackupView, DirectoryView, NodeView, PeerView},
 };
 use kms_os::{say, span::Span};
-use kms_types::Region;
+use kms_types::{Availability, Region};
+use meridian_local::region_notes::MAX_DETAILED_REGIONS;
 
 use super::health::{MissingRegions, Report};
 use crate::{failure::Failure, operate::target::Target};
@@ -31,7 +32,17 @@ pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
     let seen = access.observe().await?;
     let (reports, missing) = collect(args, &access, &seen)?;
     say::answer(args.json, &reports, || {
-        reports.iter().for_each(print_report);
+        let is_brief = args.region.is_none()
+            && reports
+                .iter()
+                .any(|it| it.view.peers.len() >= MAX_DETAILED_REGIONS);
+        let mut ordered = Vec::from_iter(&reports);
+        // The end of a long output is what stays on the screen.
+        ordered.sort_by_key(|it| is_brief && it.availability != Availability::Healthy);
+        for report in ordered {
+            print_report(report);
+            print_peers(&report.view.peers, is_brief);
+        }
         for region in &missing.unreachable_regions {
             say!("{region}\n  alarm: no node of this Region responds");
             say!(
@@ -144,7 +155,29 @@ fn print_report(
     warnings
         .iter()
         .for_each(|warning| say!("  warning: {warning}"));
-    view.peers.iter().for_each(print_peer);
+}
+
+fn print_peers(peers: &[PeerView], is_brief: bool) {
+    let (healthy, others): (Vec<_>, Vec<_>) =
+        peers.iter().partition(|it| is_brief && is_healthy(it));
+    if let Some(age_ms) = healthy.iter().filter_map(|it| it.canary_age_ms).max() {
+        say!(
+            "  to {} of {} peers  lag 0  canary at most {age_ms} ms",
+            healthy.len(),
+            peers.len()
+        );
+    }
+    others.into_iter().for_each(print_peer);
+}
+
+fn is_healthy(peer: &PeerView) -> bool {
+    peer.lag == Some(0)
+        && peer.canary_age_ms.is_some()
+        && !peer.isolated
+        && peer.alarms.is_empty()
+        && peer.rotations_waiting == 0
+        && peer.rotations_held_up.is_empty()
+        && peer.last_refusal.is_none()
 }
 
 /// Only while the Region goes over to other ones: else there is nothing to follow.
