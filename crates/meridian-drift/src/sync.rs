@@ -136,6 +136,13 @@ async fn sync_all(api: &KmsApi, args: &SyncArgs) -> Result<(), Error> {
             .as_ref()
             .is_ok_and(|it| needs_fresh_plan(it, args, has_changed_alias))
         {
+            // A listing has all aliases of a Region, so it is repeated only where one will change.
+            for change in draft.iter().flat_map(|it| &it.changes) {
+                if !args.plan && change.input.get("AliasName").is_some() {
+                    reader.forget_aliases(&args.from);
+                    reader.forget_aliases(&change.region);
+                }
+            }
             (_, draft) = plan_for(&id).await;
         }
         let mut plan = match draft {
