@@ -3,9 +3,12 @@
 use kms_admin::{AdminClient, AdminError, admin_messages::RegisterView};
 use kms_client::sweep::PROGRESS_INTERVAL;
 use kms_os::say_err;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{WHY_IT_TAKES_LONG, registers};
+
+/// A count downloads every register from a busy node, so counting gets a tenth of the time at most.
+const PAUSE_FACTOR: u32 = 9;
 
 /// Awaits `work`, and meanwhile reports for how many multi-Region keys `is_left` holds.
 pub(super) async fn with_keys_left<T>(
@@ -18,11 +21,12 @@ pub(super) async fn with_keys_left<T>(
         sleep(PROGRESS_INTERVAL).await;
         say_err!("{WHY_IT_TAKES_LONG}");
         loop {
+            let began = Instant::now();
             match count(node.clone(), &is_left).await {
                 Ok((left, total)) => say_err!("{what}: {left} of {total}"),
                 Err(error) => say_err!("{what}: could not count: {error}"),
             }
-            sleep(PROGRESS_INTERVAL).await;
+            sleep(PROGRESS_INTERVAL.max(began.elapsed() * PAUSE_FACTOR)).await;
         }
     };
     tokio::select! {
