@@ -131,8 +131,7 @@ impl IdentitySync {
         self.next_pull = cx.now.plus_millis(cx.config.pull_ms);
         let identity = cx.state.identity();
         let position = identity.position().clone();
-        self.has_news = false;
-        if self.newest > position {
+        if std::mem::take(&mut self.has_news) || self.newest > position {
             self.fetching_until = self.next_pull;
         }
         let copy = identity.incoming();
