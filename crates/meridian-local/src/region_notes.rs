@@ -6,7 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A status of up to so many Regions shows the details of each.
 pub const MAX_DETAILED_REGIONS: usize = 6;
+/// Peers send a hint far more often.
+const MAX_CANARY_AGE_MS: u64 = 5_000;
 const COLUMNS: usize = 90;
+
+/// Returns whether a summary may count a peer as current. A dead one has no lag either.
+pub fn is_in_sync(lag: Option<u64>, canary_age_ms: Option<u64>) -> bool {
+    lag == Some(0) && canary_age_ms.is_some_and(|age| age < MAX_CANARY_AGE_MS)
+}
 
 /// Returns paragraphs for the notes of all Regions, starting with those that concern the fewest.
 pub fn render(regions: &[(&str, Vec<String>)]) -> String {
@@ -54,6 +61,12 @@ fn wrapped(text: &str, indent: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_silent_peer_is_not_in_sync() {
+        let verdicts = [Some(900), Some(9_000), None].map(|age| is_in_sync(Some(0), age));
+        assert_eq!(verdicts, [true, false, false]);
+    }
 
     #[test]
     fn each_note_is_printed_once_with_its_regions() {

@@ -77,7 +77,10 @@ fn render_overview(text: &mut String, regions: &[RegionStatus]) {
     ]);
     for region in regions {
         let ready = region.nodes.iter().filter(|node| node.ready).count();
-        let in_sync = region.peers.iter().filter(|peer| peer.lag == Some(0));
+        let in_sync = region
+            .peers
+            .iter()
+            .filter(|peer| region_notes::is_in_sync(peer.lag, peer.canary_age_ms));
         table.row([
             region.name.clone(),
             region.availability.as_str().to_owned(),

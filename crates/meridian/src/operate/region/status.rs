@@ -8,7 +8,7 @@ use kms_admin::{
 };
 use kms_os::{say, span::Span};
 use kms_types::{Availability, Region};
-use meridian_local::region_notes::MAX_DETAILED_REGIONS;
+use meridian_local::region_notes::{MAX_DETAILED_REGIONS, is_in_sync};
 
 use super::health::{MissingRegions, Report};
 use crate::{failure::Failure, operate::target::Target};
@@ -171,8 +171,7 @@ fn print_peers(peers: &[PeerView], is_brief: bool) {
 }
 
 fn is_healthy(peer: &PeerView) -> bool {
-    peer.lag == Some(0)
-        && peer.canary_age_ms.is_some()
+    is_in_sync(peer.lag, peer.canary_age_ms)
         && !peer.isolated
         && peer.alarms.is_empty()
         && peer.rotations_waiting == 0
