@@ -121,7 +121,7 @@ QUICK_BUILD = "cargo build --locked --profile quick -p meridian"
 EXAMPLE = "--manifest-path examples/rust-envelope/Cargo.toml --target-dir target --config examples/profile.toml"
 
 # Drills promise recovery within seconds, which they cannot keep beside other clusters.
-DRILLS = e2e("drill", "drill_application", "drill_definitions", "failover_example")
+DRILLS = e2e("drill", "drill_application", "drill_definitions", "drill_survival", "failover_example")
 DRILL_STEPS = ("e2e-drill", "e2e-drills")
 FIRST_COMMAND = e2e("first_command")
 MANY_REGIONS = e2e("many_regions")

@@ -160,7 +160,7 @@ def costs(directory, regions):
 
 @pytest.mark.full
 def test_the_bytes_of_nine_regions_against_three(binary, tmp_path):
-    three, nine = (costs(tmp_path / str(regions), regions) for regions in (3, 9))
+    three, nine = (costs(tmp_path / f"{regions}-regions", regions) for regions in (3, 9))
     assert three[0] < nine[0] <= 14 * three[0]
     assert three[1] < nine[1] <= 7 * three[1]
 

@@ -306,11 +306,17 @@ def test_meridian_test_finds_a_program_that_ignores_its_replica(cloud: Cloud, tm
 
 @pytest.mark.slow
 def test_a_drill_reads_the_replica_after_the_loss(cloud: Cloud, tmp_path: pathlib.Path) -> None:
-    bucket = unique()
-    flags = ["--quick", "--nodes", "1", "--json", "--store", tmp_path / "store", "--services", cloud.emulator.url]
-    flags += ["--setup", documents("setup", bucket), "--probe-command", documents("read", bucket), "--rate", "5"]
-    result = meridian("drill", "region-loss", *flags, env=programs.environment(tmp_path), timeout_s=280)
-    assert json.loads(result.stdout)["passed"]
+    def case() -> None:
+        bucket = unique()
+        flags = ["--quick", "--nodes", "1", "--json", "--store", tmp_path / "store", "--services", cloud.emulator.url]
+        flags += ["--setup", documents("setup", bucket), "--probe-command", documents("read", bucket), "--rate", "5"]
+        result = meridian(
+            "drill", "region-loss", *flags, env=programs.environment(tmp_path), check=False, timeout_s=280
+        )
+        require_outcome(json.loads(result.stdout), "passed")
+        assert result.returncode == 0, result.stderr
+
+    until_judged(case)
 
 
 @pytest.mark.slow

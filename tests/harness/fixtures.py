@@ -40,7 +40,7 @@ def serve(cluster: Cluster, *flags, settle: bool = True):
 def keep_logs(cluster: Cluster):
     """Copies the logs to target/test-logs, where they outlive the cluster; the newest run replaces the last."""
     worker = os.environ.get("PYTEST_XDIST_WORKER", "")
-    name = cluster.data_dir.parent.name.rstrip("0123456789")
+    name = cluster.data_dir.parent.name.rstrip("0123456789") or "cluster"
     logs = settings.ROOT / "target" / "test-logs"
     kept = logs / worker / name
     logs.mkdir(parents=True, exist_ok=True)
