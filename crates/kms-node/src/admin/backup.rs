@@ -26,6 +26,7 @@ impl Admin {
         let recipients = self.recipients(request.recipients)?;
         let unconfirmed = |error| AdminError::Unavailable(format!("cannot take a backup: {error}"));
         self.access_keys.wait_for_configured_secrets().await;
+        self.startup_records.wait_for_profile().await;
         // Whatever was acknowledged before the command is in it.
         self.group.read_view().await.map_err(unconfirmed)?;
         let applied = self.group.applied();

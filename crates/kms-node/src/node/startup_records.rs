@@ -4,13 +4,14 @@
 use kms_admin::OperatorOrders;
 use kms_engine::group::{Group, ProposeError};
 use kms_region::deployment_orders;
-use kms_state::{Command, Level, OperatorKey, SignedOrder};
+use kms_state::{Command, Level, OperatorKey, SignedOrder, State};
 use kms_types::Timestamp;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{NodeConfig, admin::invitation::Invitation};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const PROFILE_WAIT: Duration = Duration::from_secs(3);
 
 pub(crate) struct StartupRecords {
     group: Group,
@@ -68,18 +69,39 @@ impl StartupRecords {
             .map(drop)
     }
 
+    /// A backup calls this first. Right after a start it would lack the settings, or have old ones.
+    pub(crate) async fn wait_for_profile(&self) {
+        let is_recorded = |state: &State| {
+            // A follower's settings may differ from those that its leader records.
+            self.unrecorded_profile(state).is_none()
+                || !self.group.is_leader() && state.running_since().is_some()
+        };
+        if let Err(error) = self.group.wait_until(is_recorded, PROFILE_WAIT).await {
+            // The keys matter more, and `recover` can take settings from the kit.
+            tracing::warn!(%error, "the backup lacks the node's current settings");
+        }
+    }
+
     /// Returns `false` if it has to be repeated.
     async fn record_profile(&self) -> bool {
-        let has_ticked = self.group.applied().ticked_at.is_some();
-        let state = self.group.applied().state.clone();
-        let is_new =
-            |text: &String| state.profile() != Some(text) || state.running_since().is_none();
-        let Some(text) = self.profile.clone().filter(is_new) else {
+        // The record is dated, and until its first tick a Region has the time of its restore, or
+        // none.
+        let mut applied = self.group.watch_applied();
+        let has_ticked = applied.wait_for(|it| it.ticked_at.is_some()).await.is_ok();
+        let Some(text) = self
+            .unrecorded_profile(&self.group.applied().state)
+            .cloned()
+        else {
             return true;
         };
         let proposal = self.group.own_proposal(Command::RecordProfile { text });
-        // The record is dated, and until its first tick a Region has the time of its restore, or
-        // none.
-        has_ticked && self.group.propose(proposal).await.is_ok()
+        has_ticked && self.group.is_leader() && self.group.propose(proposal).await.is_ok()
+    }
+
+    fn unrecorded_profile(&self, state: &State) -> Option<&String> {
+        self.profile.as_ref().filter(|text| {
+            state.level() >= Level::PROFILE
+                && (state.profile() != Some(text) || state.running_since().is_none())
+        })
     }
 }
