@@ -16,8 +16,8 @@ use tokio::{
 
 /// A key makes no progress if it waits this long for other Regions.
 const STALL: Duration = Duration::from_secs(3);
-/// Together with the wait for the call's own record, this stays below a gateway's 20 seconds.
-const MAX_WAIT: Duration = Duration::from_secs(10);
+/// Together with the wait for the call's own record, this stays below a gateway's 29 seconds.
+const MAX_WAIT: Duration = Duration::from_secs(20);
 /// Every record repeats the policies and tags of all joining members. Beyond this size, it is
 /// cheaper to let them be admitted first.
 const LARGE_RECORD_BYTES: usize = 64 << 10;

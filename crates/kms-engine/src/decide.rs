@@ -116,6 +116,7 @@ impl Decider {
     ) -> Result<Response, Error> {
         match self.evaluate(call, admitted, facts).await {
             Ok(Decision::Answer(response)) => Ok(response),
+            Err(error) if !matches!(error, Error::DependencyTimeout { .. }) => Err(error),
             // Boxed: most calls change nothing, and would carry room for it.
             first => Box::pin(self.change(call, first, facts, trace, audit)).await,
         }

@@ -24,7 +24,7 @@ use crate::{
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer than any call takes on a node that makes progress, shorter than SDKs wait for an answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(29);
 const MOST_IDLE: usize = 256;
 /// Describe one connection, not the request; never signed [RFC9110 §7.6.1].
 const HOP_BY_HOP: [HeaderName; 5] = [

@@ -50,13 +50,13 @@ async fn race(calls: usize, round_trip_ms: u64) -> (Vec<usize>, Vec<WaitError>) 
 
 #[tokio::test(start_paused = true)]
 async fn calls_wait_in_order_while_the_key_makes_progress() {
-    assert_eq!(race(35, 250).await, ((0..35).collect(), vec![]));
+    assert_eq!(race(35, 500).await, ((0..35).collect(), vec![]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_or_slow_queue_does_not_blame_other_regions() {
     assert_eq!(race(66, 100).await.1, [WaitError::Crowded; 2]);
-    assert_eq!(race(8, 1_900).await.1, [WaitError::Crowded; 2]);
+    assert_eq!(race(13, 1_900).await.1, [WaitError::Crowded; 2]);
 }
 
 #[tokio::test(start_paused = true)]
