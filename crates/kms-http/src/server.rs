@@ -84,8 +84,6 @@ const MAX_STREAMS: u32 = 64;
 /// What an HTTP/2 client may send before anybody reads it; the protocol's own default. hyper's is
 /// 1 MiB for each connection, outside of every budget.
 const WINDOW_BYTES: u32 = 65_535;
-/// Pause after a failed accept (no file descriptors left), so that the loop does not spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long the end of an answer may take on a connection that is being closed.
 const LAST_BYTES: Duration = Duration::from_secs(1);
 
@@ -194,24 +192,11 @@ struct Connections {
 impl Connections {
     async fn accept_all(&mut self, server: &Arc<Server>, listener: &TcpListener) {
         loop {
-            match listener.accept().await {
-                Ok((stream, peer)) => {
-                    // A listener on `[::]` sees IPv4 clients as `::ffff:a.b.c.d`.
-                    let address = peer.ip().to_canonical();
-                    // One connection at a time waits here; what comes after it stays in the backlog
-                    // and costs this process nothing.
-                    let slot = server.slots.take(address).await;
-                    let closing = self.closing.subscribe();
-                    let connection = server.clone().converse(stream, address, slot, closing);
-                    self.running.spawn(connection);
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "accept failed");
-                    // Mostly for want of file descriptors, which are a limit of connections too.
-                    server.slots.close_one();
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            }
+            let (stream, peer, slot) = server.slots.accept(listener).await;
+            let address = peer.ip().to_canonical();
+            let closing = self.closing.subscribe();
+            let connection = server.clone().converse(stream, address, slot, closing);
+            self.running.spawn(connection);
             // A task that has ended stays in the set until it is taken out.
             while self.running.try_join_next().is_some() {}
         }

@@ -7,7 +7,7 @@
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
-    net::{IpAddr, Ipv6Addr},
+    net::{IpAddr, Ipv6Addr, SocketAddr},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -15,12 +15,15 @@ use std::{
     time::Duration,
 };
 use tokio::{
+    net::{TcpListener, TcpStream},
     sync::{Notify, OwnedSemaphorePermit, Semaphore},
-    time::{Instant, sleep_until},
+    time::{Instant, sleep, sleep_until},
 };
 
 /// What a connection may hold without asking.
 pub const OWN_BYTES: usize = 16 * 1024;
+/// Without a pause, the attempt after a failed accept would fail at once.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// As many connections as there may be.
 pub struct Slots {
@@ -38,6 +41,25 @@ impl Slots {
             unverified: Arc::default(),
             numbers: AtomicU64::new(0),
             closed: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns the next connection with its peer and its slot. While it waits for the slot, further
+    /// connections stay in the kernel's backlog.
+    pub async fn accept(&self, listener: &TcpListener) -> (TcpStream, SocketAddr, Slot) {
+        loop {
+            match listener.accept().await {
+                // A listener on `[::]` sees IPv4 clients as `::ffff:a.b.c.d`.
+                Ok((stream, peer)) => {
+                    return (stream, peer, self.take(peer.ip().to_canonical()).await);
+                }
+                Err(error) => {
+                    tracing::warn!(%error, listener = ?listener.local_addr().ok(), "accept failed");
+                    // The usual cause is a lack of file descriptors.
+                    self.close_one();
+                    sleep(ACCEPT_PAUSE).await;
+                }
+            }
         }
     }
 
@@ -74,7 +96,7 @@ impl Slots {
     }
 
     /// Closes the connection that can best be spared, if any can.
-    pub fn close_one(&self) {
+    fn close_one(&self) {
         let Some(network) = self.unverified.close_one() else {
             return;
         };

@@ -35,8 +35,6 @@ const MAX_CONNECTIONS: u64 = 16_384;
 const ARRIVAL: Duration = Duration::from_secs(20);
 /// How long a connection may rest between two requests.
 const REST: Duration = Duration::from_secs(120);
-/// After a failed accept, mostly for want of file descriptors.
-const PAUSE: Duration = Duration::from_millis(50);
 
 /// What every call is answered with.
 pub(crate) struct Agent {
@@ -59,18 +57,9 @@ pub(crate) async fn serve(agent: Agent, listener: TcpListener, stopped: impl Fut
     let slots = Slots::new(max_connections());
     let accepting = async {
         loop {
-            match listener.accept().await {
-                Ok((stream, peer)) => {
-                    let slot = Rc::new(slots.take(peer.ip()).await);
-                    let _ = stream.set_nodelay(true);
-                    spawn_local(converse(agent.clone(), stream, slot));
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "accept failed");
-                    slots.close_one();
-                    tokio::time::sleep(PAUSE).await;
-                }
-            }
+            let (stream, _, slot) = slots.accept(&listener).await;
+            let _ = stream.set_nodelay(true);
+            spawn_local(converse(agent.clone(), stream, Rc::new(slot)));
         }
     };
     connections

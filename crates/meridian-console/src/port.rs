@@ -35,8 +35,6 @@ const MOST_CONNECTIONS: usize = 256;
 /// A policy has at most 32 KiB.
 const MOST_FORM_BYTES: usize = 256 << 10;
 const ARRIVAL: Duration = Duration::from_secs(20);
-/// After a failed accept, mostly for want of file descriptors.
-const PAUSE: Duration = Duration::from_millis(50);
 /// What happens together is shown together.
 const TOGETHER: Duration = Duration::from_millis(120);
 /// Only what this port serves, and no page around it.
@@ -87,18 +85,9 @@ async fn accept(port: &Arc<Port>, listener: &TcpListener) {
     let slots = Slots::new(MOST_CONNECTIONS);
     let mut connections = JoinSet::new();
     loop {
-        match listener.accept().await {
-            Ok((stream, peer)) => {
-                // At the limit this closes the oldest connection that has not shown the token.
-                let slot = Arc::new(slots.take(peer.ip()).await);
-                connections.spawn(port.clone().converse(stream, slot));
-            }
-            Err(error) => {
-                tracing::warn!(%error, "console");
-                slots.close_one();
-                sleep(PAUSE).await;
-            }
-        }
+        // At the limit this closes the oldest connection that has not shown the token.
+        let (stream, _, slot) = slots.accept(listener).await;
+        connections.spawn(port.clone().converse(stream, Arc::new(slot)));
         while connections.try_join_next().is_some() {}
     }
 }

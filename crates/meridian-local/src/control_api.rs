@@ -19,7 +19,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
     process::Command,
     task::JoinSet,
-    time::{sleep, timeout},
+    time::timeout,
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -63,17 +63,8 @@ impl Api {
         let slots = Slots::new(MAX_CONNECTIONS);
         let mut connections = JoinSet::new();
         loop {
-            match listener.accept().await {
-                Ok((stream, peer)) => {
-                    let slot = slots.take(peer.ip()).await;
-                    connections.spawn(self.clone().serve(stream, slot));
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "control API");
-                    slots.close_one();
-                    sleep(Duration::from_millis(50)).await;
-                }
-            }
+            let (stream, _, slot) = slots.accept(&listener).await;
+            connections.spawn(self.clone().serve(stream, slot));
             while connections.try_join_next().is_some() {}
         }
     }

@@ -39,7 +39,6 @@ use std::{
     collections::BTreeMap,
     net::SocketAddr,
     sync::{Arc, OnceLock, PoisonError, RwLock},
-    time::Duration,
 };
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -170,32 +169,22 @@ impl Gateway {
         let slots = Slots::new((descriptors / 2).min(1 << 20) as usize);
         let mut connections = JoinSet::new();
         loop {
-            match door.listener.accept().await {
-                Ok((stream, peer)) => {
-                    // At the limit this closes the oldest connection that has sent no request.
-                    let slot = Arc::new(slots.take(peer.ip()).await);
-                    let conversation = self.clone().converse(
-                        stream,
-                        peer,
-                        door.region.clone(),
-                        door.placeholders.clone(),
-                        slot.clone(),
-                    );
-                    drop(connections.spawn(async move {
-                        tokio::select! {
-                            () = conversation => {}
-                            () = slot.closed() => {}
-                        }
-                    }));
+            // At the limit this closes the oldest connection that has sent no request.
+            let (stream, peer, slot) = slots.accept(&door.listener).await;
+            let slot = Arc::new(slot);
+            let conversation = self.clone().converse(
+                stream,
+                peer,
+                door.region.clone(),
+                door.placeholders.clone(),
+                slot.clone(),
+            );
+            connections.spawn(async move {
+                tokio::select! {
+                    () = conversation => {}
+                    () = slot.closed() => {}
                 }
-                Err(error) => {
-                    // Mostly for want of file descriptors: without a pause the next attempt would
-                    // fail at once.
-                    tracing::warn!(%error, "gateway");
-                    slots.close_one();
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
-            }
+            });
             // The set keeps what has ended until somebody takes it.
             while connections.try_join_next().is_some() {}
         }
