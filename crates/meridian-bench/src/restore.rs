@@ -3,7 +3,7 @@
 
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
-use kms_client::KmsClient;
+use kms_client::{KmsClient, Pager};
 use kms_os::say;
 use kms_types::Region;
 use meridian_local::{
@@ -220,18 +220,10 @@ async fn opens(kms: &KmsClient, sealed: &str) -> bool {
 
 async fn count_keys(kms: &KmsClient) -> Result<u64, Error> {
     let mut found = 0;
-    let mut marker = None;
-    loop {
-        let mut body = json!({ "Limit": PAGE });
-        if let (Some(marker), Some(body)) = (marker, body.as_object_mut()) {
-            body.insert("Marker".into(), marker);
-        }
-        let page = call(kms, "ListKeys", body).await?;
-        let keys = page.pointer("/Keys").and_then(Value::as_array);
-        found += keys.map_or(0, |keys| keys.len() as u64);
-        marker = page.pointer("/NextMarker").cloned();
-        if marker.is_none() {
-            return Ok(found);
-        }
+    let mut pager = Pager::new("Keys", json!({ "Limit": PAGE }));
+    while let Some(input) = pager.next_input() {
+        pager.add(call(kms, "ListKeys", input).await?);
+        found += pager.entries.drain(..).len() as u64;
     }
+    Ok(found)
 }

@@ -2,7 +2,7 @@
 //! was last seen with.
 
 use futures::{StreamExt, future::join_all, stream};
-use kms_client::KeyRestriction;
+use kms_client::{KeyRestriction, Pager};
 use kms_types::Region;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -453,22 +453,16 @@ async fn pages(
     region: &Region,
     operation: &str,
     member: &str,
-    mut body: Value,
+    body: Value,
     max_entries: usize,
 ) -> Result<Vec<Value>, Refusal> {
-    let mut entries = Vec::new();
-    loop {
-        let answer = caller.kms(region, operation, body.clone()).await?;
-        let page = answer.get(member).and_then(Value::as_array);
-        entries.extend(page.into_iter().flatten().cloned());
-        let marker = answer.get("NextMarker").filter(|marker| marker.is_string());
-        match (marker, body.as_object_mut()) {
-            (Some(marker), Some(body)) if entries.len() <= max_entries => {
-                body.insert("Marker".into(), marker.clone());
-            }
-            _ => return Ok(entries),
-        }
+    let mut pager = Pager::new(member, body);
+    while let Some(input) = pager.next_input()
+        && pager.entries.len() <= max_entries
+    {
+        pager.add(caller.kms(region, operation, input).await?);
     }
+    Ok(pager.entries)
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! Resolves the keys and aliases that a call fault names.
 
 use futures::future::join_all;
-use kms_client::{CallFailure, KmsClient};
+use kms_client::{CallFailure, KmsClient, Pager};
 use kms_os::system;
 use kms_types::AccountId;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
@@ -118,23 +118,18 @@ async fn read(
     )
     .with_timeout(CALL_TIMEOUT)
     .with_user_agent(USER_AGENT);
-    let mut next = Some(json!({ "Limit": 100 }));
-    while let Some(input) = next {
-        let page = kms.call("ListAliases", input).await?;
-        let entries = page.get("Aliases").and_then(Value::as_array);
-        inventory
-            .aliases
-            .extend(entries.into_iter().flatten().filter_map(|entry| {
-                Some(AliasTarget {
-                    region: region.name.clone(),
-                    alias: entry.get("AliasName")?.as_str()?.to_owned(),
-                    key: entry.get("TargetKeyId")?.as_str()?.to_owned(),
-                })
-            }));
-        next = page
-            .get("NextMarker")
-            .map(|marker| json!({ "Limit": 100, "Marker": marker }));
+    let mut pager = Pager::new("Aliases", json!({ "Limit": 100 }));
+    while let Some(input) = pager.next_input() {
+        pager.add(kms.call("ListAliases", input).await?);
     }
+    let aliases = pager.entries.iter().filter_map(|entry| {
+        Some(AliasTarget {
+            region: region.name.clone(),
+            alias: entry.get("AliasName")?.as_str()?.to_owned(),
+            key: entry.get("TargetKeyId")?.as_str()?.to_owned(),
+        })
+    });
+    inventory.aliases.extend(aliases);
     for key in keys {
         let name = key_name(key);
         // Describing the alias of an AWS managed key would create that key.
