@@ -130,7 +130,7 @@ README = e2e("readme")
 # These mostly wait for a fault to settle, so they run beside other steps.
 HOSTS = ["chaos/test_hosts.py", "chaos/test_host_examples.py"]
 
-# The parts of `--full`. Each is meant to take under an hour, except for the soak, which lasts one.
+# The parts of `--full`. Each can run alone.
 PARTS = {
     "e2e-drills-full": DRILLS,
     "e2e-samples-python": [*e2e("apptest_samples"), "-k", "python and weak"],

@@ -1,23 +1,19 @@
-//! Checks and chores of this repository: `cargo xtask tidy`, `cargo xtask doc`, `cargo xtask
-//! figures`.
+//! Checks and chores of this repository: `cargo xtask tidy` and `cargo xtask doc`.
 //!
 //! Deliberately absent: building, formatting and testing; `tests/run` calls cargo for those.
 
 mod doc;
-mod figures;
 mod metadata;
 mod problem;
 mod repository;
 mod tidy;
 
-use std::{env, path::Path, process::ExitCode};
+use std::{env, process::ExitCode};
 
-const USAGE: &str = "usage: cargo xtask tidy|doc|figures
+const USAGE: &str = "usage: cargo xtask tidy|doc
 
   tidy    check what docs and code promise of each other; writes nothing
-  doc     build the documentation; a warning that is no citation is a failure
-  figures [--root DIR]
-          how the code in crates/ reads, in numbers; of another checkout with --root";
+  doc     build the documentation; a warning that is no citation is a failure";
 
 fn main() -> ExitCode {
     let words: Vec<String> = env::args().skip(1).collect();
@@ -29,8 +25,6 @@ fn main() -> ExitCode {
     {
         ["tidy"] => tidy::run(),
         ["doc"] => doc::run(),
-        ["figures"] => figures::run(&tidy::root()),
-        ["figures", "--root", root] => figures::run(Path::new(root)),
         ["help" | "--help" | "-h"] => {
             println!("{USAGE}");
             ExitCode::SUCCESS

@@ -2,7 +2,6 @@
 //! writes.
 
 mod adr;
-mod architecture;
 mod books;
 mod circles;
 pub(crate) mod citations;
@@ -16,8 +15,8 @@ mod named_paths;
 mod operations_table;
 mod page;
 mod prose;
+mod unused_dependencies;
 mod width;
-mod words;
 
 use crate::{metadata, problem::Problem, repository::Repository};
 use std::{
@@ -46,7 +45,7 @@ fn reports() -> Result<Vec<Report>, String> {
     Ok(vec![
         (
             "crates and the direction of their dependencies",
-            layers::check(&workspace),
+            layers::check(&layers::order(&repository), &workspace),
         ),
         (
             "a core without clock, randomness, files, sockets, async",
@@ -66,10 +65,6 @@ fn reports() -> Result<Vec<Report>, String> {
         ),
         ("decision records have their parts", adr::check(&repository)),
         (
-            "ARCHITECTURE.md names every crate",
-            architecture::check(&repository, &workspace),
-        ),
-        (
             "the operations table names every operation",
             operations_table::check(&repository),
         ),
@@ -84,8 +79,8 @@ fn reports() -> Result<Vec<Report>, String> {
             named_paths::check(&repository),
         ),
         (
-            "no word that the glossary retired",
-            words::check(&repository),
+            "every dependency is used",
+            unused_dependencies::check(&repository, &workspace),
         ),
         ("no path of one machine", machine_paths::check(&repository)),
     ])

@@ -1,4 +1,4 @@
-//! Which crate may use which: the list in ARCHITECTURE.md, as a table.
+//! Which crate may use which: each only those above it in the table of ARCHITECTURE.md.
 //!
 //! Dependencies point from the shells to the core, never back, and three libraries stay where
 //! replacing them remains a local decision. Dev-dependencies are free, except that the core's tests
@@ -9,17 +9,8 @@ use std::collections::BTreeSet;
 use crate::{
     metadata::{CrateDependencies, Workspace},
     problem::Problem,
+    repository::Repository,
 };
-
-/// A crate and the workspace crates it may use.
-struct Layer {
-    name: &'static str,
-    may_use: &'static [&'static str],
-}
-
-const fn layer(name: &'static str, may_use: &'static [&'static str]) -> Layer {
-    Layer { name, may_use }
-}
 
 /// The core, in order: no clock, no randomness, no files, no sockets, no async.
 pub(crate) const CORE: [&str; 6] = [
@@ -29,329 +20,6 @@ pub(crate) const CORE: [&str; 6] = [
     "kms-state",
     "kms-region",
     "kms-ops",
-];
-
-/// Every crate of the workspace, with the crates that it may use directly.
-const LAYERS: &[Layer] = &[
-    layer("kms-types", &[]),
-    layer("kms-crypto", &["kms-types"]),
-    layer("kms-policy", &["kms-types"]),
-    layer("kms-state", &["kms-types", "kms-crypto", "kms-policy"]),
-    layer("kms-region", &["kms-types", "kms-crypto", "kms-state"]),
-    layer(
-        "kms-ops",
-        &["kms-types", "kms-crypto", "kms-policy", "kms-state"],
-    ),
-    layer("kms-os", &["kms-types"]),
-    layer("kms-config", &["kms-os"]),
-    layer("kms-sigv4", &["kms-types", "kms-crypto"]),
-    layer(
-        "kms-sigv4-verify",
-        &["kms-types", "kms-crypto", "kms-state", "kms-sigv4"],
-    ),
-    layer("kms-pki", &["kms-types", "kms-crypto", "kms-os"]),
-    layer(
-        "kms-client",
-        &["kms-types", "kms-os", "kms-sigv4", "kms-pki"],
-    ),
-    layer("kms-risk", &["kms-types", "kms-crypto", "kms-state"]),
-    layer("kms-tlog", &["kms-crypto"]),
-    layer("kms-rootkey", &["kms-types", "kms-crypto", "kms-os"]),
-    layer(
-        "kms-admin",
-        &[
-            "kms-types",
-            "kms-crypto",
-            "kms-state",
-            "kms-region",
-            "kms-os",
-            "kms-pki",
-            "kms-rootkey",
-        ],
-    ),
-    layer(
-        "kms-raft",
-        &["kms-types", "kms-crypto", "kms-state", "kms-os"],
-    ),
-    layer(
-        "kms-transport",
-        &[
-            "kms-types",
-            "kms-crypto",
-            "kms-state",
-            "kms-os",
-            "kms-pki",
-            "kms-admin",
-            "kms-raft",
-        ],
-    ),
-    layer(
-        "kms-http",
-        &[
-            "kms-types",
-            "kms-crypto",
-            "kms-ops",
-            "kms-os",
-            "kms-sigv4",
-            "kms-sigv4-verify",
-            "kms-pki",
-        ],
-    ),
-    layer("kms-audit", &["kms-types", "kms-os", "kms-tlog"]),
-    layer("kms-backup", &["kms-types", "kms-crypto", "kms-state"]),
-    layer(
-        "kms-archive",
-        &["kms-types", "kms-os", "kms-sigv4", "kms-client"],
-    ),
-    layer("kms-pkcs11", &["kms-os"]),
-    layer(
-        "kms-xks",
-        &[
-            "kms-types",
-            "kms-crypto",
-            "kms-ops",
-            "kms-sigv4",
-            "kms-client",
-        ],
-    ),
-    layer(
-        "kms-engine",
-        &[
-            "kms-types",
-            "kms-crypto",
-            "kms-state",
-            "kms-region",
-            "kms-ops",
-            "kms-os",
-            "kms-pki",
-            "kms-rootkey",
-            "kms-admin",
-            "kms-raft",
-            "kms-transport",
-        ],
-    ),
-    layer(
-        "kms-node",
-        &[
-            "kms-risk",
-            "kms-types",
-            "kms-crypto",
-            "kms-state",
-            "kms-region",
-            "kms-ops",
-            "kms-os",
-            "kms-pki",
-            "kms-client",
-            "kms-tlog",
-            "kms-rootkey",
-            "kms-admin",
-            "kms-raft",
-            "kms-transport",
-            "kms-http",
-            "kms-audit",
-            "kms-backup",
-            "kms-archive",
-            "kms-pkcs11",
-            "kms-xks",
-            "kms-engine",
-        ],
-    ),
-    layer("meridian-console", &["kms-types", "kms-os", "kms-client"]),
-    layer(
-        "meridian-services",
-        &[
-            "kms-types",
-            "kms-crypto",
-            "kms-os",
-            "kms-sigv4",
-            "kms-sigv4-verify",
-        ],
-    ),
-    layer(
-        "meridian-local",
-        &[
-            "kms-types",
-            "kms-crypto",
-            "kms-os",
-            "kms-config",
-            "kms-pki",
-            "kms-client",
-            "kms-admin",
-            "meridian-console",
-            "meridian-services",
-        ],
-    ),
-    layer("meridian-report", &["kms-os"]),
-    layer(
-        "meridian-drill",
-        &[
-            "kms-types",
-            "kms-os",
-            "kms-config",
-            "kms-client",
-            "kms-admin",
-            "meridian-local",
-            "meridian-report",
-        ],
-    ),
-    layer(
-        "meridian-apptest",
-        &[
-            "kms-sigv4",
-            "kms-types",
-            "kms-os",
-            "kms-config",
-            "kms-client",
-            "meridian-services",
-            "meridian-local",
-            "meridian-report",
-        ],
-    ),
-    layer(
-        "meridian-twin",
-        &[
-            "kms-types",
-            "kms-policy",
-            "kms-state",
-            "kms-os",
-            "kms-client",
-            "meridian-local",
-            "meridian-report",
-        ],
-    ),
-    layer(
-        "meridian-bench",
-        &[
-            "kms-types",
-            "kms-crypto",
-            "kms-os",
-            "kms-sigv4",
-            "kms-client",
-            "kms-admin",
-            "meridian-local",
-        ],
-    ),
-    layer("meridian-files", &["kms-types", "kms-os", "kms-client"]),
-    layer(
-        "meridian-watch",
-        &[
-            "kms-types",
-            "kms-os",
-            "kms-config",
-            "kms-client",
-            "kms-admin",
-            "kms-audit",
-        ],
-    ),
-    layer(
-        "meridian-drift",
-        &[
-            "kms-types",
-            "kms-policy",
-            "kms-os",
-            "kms-client",
-            "kms-admin",
-        ],
-    ),
-    layer("meridian-kubernetes", &["kms-os", "kms-client"]),
-    layer(
-        "meridian-agent",
-        &[
-            "kms-types",
-            "kms-crypto",
-            "kms-os",
-            "kms-client",
-            "kms-http",
-        ],
-    ),
-    layer(
-        "meridian-migrate",
-        &[
-            "kms-types",
-            "kms-crypto",
-            "kms-state",
-            "kms-region",
-            "kms-os",
-            "kms-config",
-            "kms-rootkey",
-            "kms-raft",
-        ],
-    ),
-    layer(
-        "kms-recovery",
-        &[
-            "kms-types",
-            "kms-crypto",
-            "kms-state",
-            "kms-region",
-            "kms-os",
-            "kms-config",
-            "kms-pki",
-            "kms-client",
-            "kms-rootkey",
-            "kms-admin",
-            "kms-raft",
-            "kms-ops",
-            "kms-node",
-            "meridian-drift",
-        ],
-    ),
-    layer(
-        "meridian",
-        &[
-            "kms-risk",
-            "kms-recovery",
-            "kms-types",
-            "kms-crypto",
-            "kms-os",
-            "kms-config",
-            "kms-pki",
-            "kms-client",
-            "kms-tlog",
-            "kms-rootkey",
-            "kms-admin",
-            "kms-audit",
-            "kms-pkcs11",
-            "kms-state",
-            "kms-region",
-            "kms-engine",
-            "kms-node",
-            "meridian-console",
-            "meridian-local",
-            "meridian-drill",
-            "meridian-apptest",
-            "meridian-twin",
-            "meridian-bench",
-            "meridian-files",
-            "meridian-watch",
-            "meridian-drift",
-            "meridian-kubernetes",
-            "meridian-agent",
-            "meridian-migrate",
-        ],
-    ),
-    layer("meridian-testkit", &[]),
-    layer(
-        "kms-model",
-        &["kms-types", "kms-crypto", "kms-state", "kms-region"],
-    ),
-    layer(
-        "kms-sim",
-        &[
-            "kms-types",
-            "kms-crypto",
-            "kms-state",
-            "kms-region",
-            "kms-ops",
-            "kms-os",
-            "kms-pki",
-            "kms-raft",
-            "kms-transport",
-            "kms-engine",
-            "kms-model",
-        ],
-    ),
-    layer("xtask", &[]),
 ];
 
 /// Libraries with a few homes only.
@@ -414,11 +82,21 @@ const TEST_FEATURES: [&str; 4] = [
 /// Ships nothing, and simulates.
 const SIMULATION: &str = "kms-sim";
 
+/// Returns the crates in the order of the table.
+pub(crate) fn order(repository: &Repository) -> Vec<&str> {
+    let text = repository.file("ARCHITECTURE.md").map_or("", |it| &it.text);
+    let table = text.lines().skip_while(|it| !it.starts_with("| Crate |"));
+    table
+        .take_while(|row| row.starts_with('|'))
+        .filter_map(|row| row.split('`').nth(1))
+        .collect()
+}
+
 /// Crates that are not in the table, edges that point down it, libraries away from home.
-pub(crate) fn check(workspace: &Workspace) -> Vec<Problem> {
+pub(crate) fn check(order: &[&str], workspace: &Workspace) -> Vec<Problem> {
     workspace
         .iter()
-        .flat_map(|(name, used)| of_crate(name, used, workspace))
+        .flat_map(|(name, used)| of_crate(name, used, order, workspace))
         .chain(CLIENTS.iter().flat_map(|name| of_client(name, workspace)))
         .collect()
 }
@@ -448,18 +126,23 @@ fn of_client(name: &str, workspace: &Workspace) -> Vec<Problem> {
         .collect()
 }
 
-fn of_crate(name: &str, used: &CrateDependencies, workspace: &Workspace) -> Vec<Problem> {
-    let Some(layer) = LAYERS.iter().find(|layer| layer.name == name) else {
+fn of_crate(
+    name: &str,
+    used: &CrateDependencies,
+    order: &[&str],
+    workspace: &Workspace,
+) -> Vec<Problem> {
+    let Some(row) = order.iter().position(|it| *it == name) else {
         return vec![Problem::new(
             name,
-            "not in the crate list: add it to `LAYERS` and to ARCHITECTURE.md",
+            "not in the crate list: add it to ARCHITECTURE.md",
         )];
     };
     let shipped = used.normal.union(&used.build);
     let ours = shipped
         .clone()
         .filter(|other| workspace.contains_key(*other));
-    let down = ours.filter(|other| !layer.may_use.contains(&other.as_str()));
+    let down = ours.filter(|other| !order.iter().take(row).any(|above| above == other));
     let lost = shipped.filter(|library| !may_hold(name, library));
     let tests = used
         .dev
@@ -499,6 +182,14 @@ fn homes(library: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn check(workspace: &Workspace) -> Vec<Problem> {
+        let names = CORE.iter().chain(&["kms-raft", "kms-node", "meridian"]);
+        let rows = Vec::from_iter(names.map(|name| format!("| `{name}` | `lib.rs` |\n")));
+        let text = format!("| Crate | Start |\n{}\n| `kms-extra` |", rows.concat());
+        let repository = Repository::of(&[("ARCHITECTURE.md", &text)]);
+        super::check(&order(&repository), workspace)
+    }
 
     fn workspace(crates: &[(&str, &[&str])]) -> Workspace {
         let normal = |names: &[&str]| {
@@ -597,17 +288,5 @@ mod tests {
             .shipped_features
             .insert("kms-engine/seeded-bugs".to_owned());
         assert_eq!(check(&crates).len(), 1);
-    }
-
-    #[test]
-    fn the_table_itself_points_up() {
-        let position = |name: &str| LAYERS.iter().position(|layer| layer.name == name);
-        let up = |layer: &Layer| {
-            layer
-                .may_use
-                .iter()
-                .all(|used| position(used) < position(layer.name))
-        };
-        assert!(LAYERS.iter().all(up));
     }
 }

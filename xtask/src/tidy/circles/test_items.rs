@@ -1,26 +1,9 @@
-//! Functions of a masked source, and what only tests have.
+//! Finds the lines of a masked source that only tests compile.
 
 use std::ops::RangeInclusive;
 
 /// Lines, counted from 0.
 pub(crate) type Lines = RangeInclusive<usize>;
-
-/// From `fn` to the closing brace, for each function that has a body; those inside others as well.
-pub(crate) fn functions(code: &str) -> Vec<Lines> {
-    let lines = Index::of(code);
-    let starts = code.match_indices("fn ").filter(|(at, _)| {
-        let before = code.get(..*at).unwrap_or_default();
-        let after = code.get(at + 3..).unwrap_or_default();
-        // `$name` is a macro's, and belongs to who calls it.
-        !before.ends_with(is_part_of_name) && after.starts_with(is_part_of_name)
-    });
-    starts
-        .filter_map(|(at, _)| {
-            let end = body(code, at)?;
-            Some(lines.line(at)..=lines.line(end))
-        })
-        .collect()
-}
 
 /// Items behind `#[cfg(test)]`; a module in a file of its own is one line.
 pub(crate) fn test_items(code: &str) -> Vec<Lines> {
@@ -34,10 +17,6 @@ pub(crate) fn test_items(code: &str) -> Vec<Lines> {
             lines.line(at)..=lines.line(end.unwrap_or(code.len()))
         })
         .collect()
-}
-
-fn is_part_of_name(c: char) -> bool {
-    c.is_alphanumeric() || c == '_'
 }
 
 /// Where the braces close that open next; none if a semicolon comes first.
@@ -78,16 +57,6 @@ impl Index {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn functions_reach_from_their_name_to_their_last_brace() {
-        let code = "trait A {\n  fn a(&self);\n  fn b(x: [u8; 3]) -> fn(u8) {\n    if x {}\n  }\n\
-                    }\n\
-                    fn c() where T: X {\n  fn d() {}\n\
-                    }\n\
-                    macro { fn $e() {} }";
-        assert_eq!(functions(code), [2..=4, 6..=8, 7..=7]);
-    }
 
     #[test]
     fn what_only_tests_have_is_told_apart() {

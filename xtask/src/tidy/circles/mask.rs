@@ -2,89 +2,29 @@
 //! counted afterwards needs no parser: braces are braces. Knows nothing of the language beyond
 //! that.
 
-use std::collections::BTreeSet;
-
-/// Source without what could be mistaken for code.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Masked {
-    /// As many lines as the source; comments, strings and characters are spaces.
-    pub(crate) code: String,
-    /// Lines that have a comment, counted from 0.
-    pub(crate) comments: BTreeSet<usize>,
-}
-
-impl Masked {
-    pub(crate) fn of(source: &str) -> Self {
-        let mut reader = Reader {
-            rest: source,
-            before: ' ',
-            line: 0,
-            masked: Self::default(),
+/// Returns as many lines as `source`, with spaces for comments, strings and characters.
+pub(crate) fn masked(mut source: &str) -> String {
+    let mut code = String::new();
+    while let Some(first) = source.chars().next() {
+        let is_in_name = code.ends_with(|c: char| c.is_alphanumeric() || c == '_');
+        let length = match first {
+            '/' if source.starts_with("//") => source.find('\n').unwrap_or(source.len()),
+            '/' if source.starts_with("/*") => block_comment(source),
+            '"' => string(source),
+            '\'' => character(source),
+            _ if is_in_name => 0,
+            _ => raw_string(source),
         };
-        while let Some(c) = reader.rest.chars().next() {
-            let length = reader.literal();
-            if length == 0 {
-                reader.keep(c);
-            } else {
-                reader.blank(length);
-            }
-        }
-        reader.masked
+        let (text, rest) = source
+            .split_at_checked(length.max(first.len_utf8()))
+            .unwrap_or((source, ""));
+        code.extend(
+            text.chars()
+                .map(|c| if length == 0 || c == '\n' { c } else { ' ' }),
+        );
+        source = rest;
     }
-}
-
-struct Reader<'a> {
-    rest: &'a str,
-    /// The character before the rest.
-    before: char,
-    line: usize,
-    masked: Masked,
-}
-
-impl Reader<'_> {
-    /// The bytes of the comment or literal that begins here; 0 for code.
-    fn literal(&mut self) -> usize {
-        let rest = self.rest;
-        if rest.starts_with("//") {
-            self.masked.comments.insert(self.line);
-            return rest.find('\n').unwrap_or(rest.len());
-        }
-        if rest.starts_with("/*") {
-            let length = block_comment(rest);
-            let lines = rest
-                .get(..length)
-                .map_or(0, |text| text.matches('\n').count());
-            self.masked.comments.extend(self.line..=self.line + lines);
-            return length;
-        }
-        if rest.starts_with('"') {
-            return string(rest);
-        }
-        if rest.starts_with('\'') {
-            return character(rest);
-        }
-        let inside_name = self.before.is_alphanumeric() || self.before == '_';
-        if inside_name { 0 } else { raw_string(rest) }
-    }
-
-    fn keep(&mut self, c: char) {
-        self.masked.code.push(c);
-        self.step(c);
-    }
-
-    fn blank(&mut self, length: usize) {
-        let text = self.rest.get(..length).unwrap_or(self.rest);
-        for c in text.chars() {
-            self.masked.code.push(if c == '\n' { '\n' } else { ' ' });
-            self.step(c);
-        }
-    }
-
-    fn step(&mut self, c: char) {
-        self.line += usize::from(c == '\n');
-        self.before = c;
-        self.rest = self.rest.get(c.len_utf8()..).unwrap_or_default();
-    }
+    code
 }
 
 /// Block comments nest.
@@ -157,11 +97,7 @@ fn raw_string(text: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
-    fn code(source: &str) -> String {
-        Masked::of(source).code
-    }
+    use super::masked as code;
 
     #[test]
     fn comments_and_literals_are_blank_and_lines_keep_their_places() {
@@ -175,11 +111,5 @@ mod tests {
     fn lifetimes_and_names_are_code() {
         let source = "fn bar<'a>(r: &'a str) -> Option<&'a str> { four }";
         assert_eq!(code(source), source);
-    }
-
-    #[test]
-    fn lines_with_comments_are_noted() {
-        let masked = Masked::of("a\nb // x\n/* y\n z */\nc");
-        assert_eq!(masked.comments, BTreeSet::from([1, 2, 3]));
     }
 }
