@@ -409,6 +409,11 @@ impl From<Role> for RegionRole {
 }
 
 impl NodeConfig {
+    /// Only a node in test mode believes its supervisor's claim that the test has passed (E5).
+    pub(crate) fn needs_self_test(&self, claim: Option<&std::ffi::OsStr>) -> bool {
+        self.local.is_none() || claim.is_none_or(|it| it != "1")
+    }
+
     /// Returns the settings that the engine uses.
     pub(crate) fn engine(&self) -> Result<EngineConfig, ConfigError> {
         Ok(EngineConfig {

@@ -210,7 +210,7 @@ pub fn run_node(
         config.check()?;
         // Before a key is touched (E5). A local supervisor tests this program once for all of its
         // nodes, because the test is a third of a start.
-        if config.local.is_none() || std::env::var_os("MERIDIAN_SELF_TESTED").is_none() {
+        if config.needs_self_test(std::env::var_os("MERIDIAN_SELF_TESTED").as_deref()) {
             self_test()?;
         }
         data_dir::check_writable(&config.data_dir)?;

@@ -75,7 +75,8 @@ pub struct ServerArgs {
     /// file.
     #[arg(long, value_name = "MODE", env = "MERIDIAN_REQUEST_RATES", value_enum)]
     pub request_rates: Option<RateModeArg>,
-    /// A request rate, `CLASS=PER_SECOND`; overrides the file.
+    /// Requests per second in mode `aws`, such as `symmetric_cryptography=50` or `CreateKey=1`;
+    /// overrides the file.
     #[arg(
         long,
         value_name = "CLASS=RATE",

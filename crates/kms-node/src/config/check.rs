@@ -44,7 +44,9 @@ pub enum ConfigError {
     /// A rate of no class.
     #[error(
         "[request_rates] per_second: `{0}` is not a request class with its own rate, or its rate \
-         is not a non-negative number"
+         is not a non-negative number. Encrypt, Decrypt and the like count in the class of their \
+         key. The classes are {names}",
+        names = crate::api::rates::Class::names()
     )]
     RequestRate(String),
     /// A service name that cannot be part of an alias.

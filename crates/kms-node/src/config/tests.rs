@@ -196,6 +196,26 @@ fn limits_that_mean_nothing_are_refused() {
 }
 
 #[test]
+fn a_wrong_request_class_is_refused_with_the_valid_names() {
+    let message = ConfigError::RequestRate("Encrypt".into()).to_string();
+    for name in ["symmetric_cryptography", "lookup_events", "CreateKey"] {
+        assert!(message.contains(name), "{message}");
+    }
+}
+
+#[test]
+fn only_a_local_node_leaves_the_self_test_to_its_supervisor() {
+    let mut config = node(None).unwrap();
+    let claims = [None, Some("0".as_ref()), Some("1".as_ref())];
+    assert_eq!(
+        claims.map(|it| config.needs_self_test(it)),
+        [true, true, false]
+    );
+    config.local = None;
+    assert_eq!(claims.map(|it| config.needs_self_test(it)), [true; 3]);
+}
+
+#[test]
 fn backups_are_made_every_hour_and_kept_for_two_days_unless_it_says_otherwise() {
     assert!(node(None).unwrap().backup.is_none());
     let with = |more: &str| {

@@ -143,6 +143,11 @@ impl Class {
         }
     }
 
+    /// Lists the valid names, for an error message.
+    pub(crate) fn names() -> String {
+        GROUPS.map(|(name, ..)| name).join(", ") + ", and each other operation, such as CreateKey"
+    }
+
     /// True for the name of a class.
     pub(super) fn exists(name: &str) -> bool {
         GROUPS.iter().any(|(group, _, _)| *group == name)
