@@ -10,7 +10,7 @@ import pytest
 import urllib3
 
 from harness import daemons, network, programs, services
-from harness.cluster import wait_until
+from harness.cluster import Cluster, wait_until
 from harness.emulator_projects import HOOK, KEY_ID, SEED
 from harness.services import Caller, fails
 
@@ -189,7 +189,8 @@ def test_the_emulators_hosts_and_access_keys_keep_their_meaning(moto, container)
         assert made_up("sts").get_caller_identity()["Arn"] == "arn:aws:iam::111122223333:root"
 
 
-def test_a_drop_in_is_healthy_only_with_all_keys_of_its_seed(binary, tmp_path):
+@pytest.mark.parametrize("is_detached_emulator", [False, pytest.param(True, marks=pytest.mark.full)])
+def test_a_drop_in_is_healthy_only_with_all_keys_of_its_seed(binary, tmp_path, request, is_detached_emulator):
     (tmp_path / "seed.toml").write_text("".join(f'[[key]]\naliases = ["alias/{it}"]\n' for it in range(50)))
     flags = [
         "--drop-in",
@@ -202,6 +203,9 @@ def test_a_drop_in_is_healthy_only_with_all_keys_of_its_seed(binary, tmp_path):
         "--data-dir",
         "data",
     ]
+    if is_detached_emulator:
+        flags += ["--detach", "--emulator", request.getfixturevalue("ministack")]
+        request.addfinalizer(Cluster(tmp_path / "data").end)
     url = "http://127.0.0.1:4566"
 
     def is_healthy():

@@ -444,6 +444,9 @@ async fn detach(dir: &DataDir, cluster: &Cluster, age: Age, args: &UpArgs) -> Re
     if args.direct {
         command.arg("--direct");
     }
+    if args.seed.is_some() {
+        command.arg("--awaits-seed");
+    }
     if cluster.serving.trusts_remote {
         command.arg("--drop-in-remote");
     }
@@ -509,6 +512,9 @@ pub struct SuperviseArgs {
     direct: bool,
     #[arg(long)]
     drop_in_remote: bool,
+    /// `up --detach` applies the seed, and reports when it is done.
+    #[arg(long)]
+    awaits_seed: bool,
     #[command(flatten)]
     interfaces: InterfaceArgs,
 }
@@ -526,8 +532,7 @@ pub(super) async fn supervise(args: &SuperviseArgs) -> Result<(), Error> {
     };
     let mut cluster = Cluster::open(&dir)?;
     cluster.serving.trusts_remote = args.drop_in_remote;
-    // `up --detach` applies a seed itself, and returns only afterwards.
-    let running = start(&dir, cluster, restart, args.direct, false).await?;
+    let running = start(&dir, cluster, restart, args.direct, args.awaits_seed).await?;
     let _interfaces = args.interfaces.start(&dir, &running.cluster)?;
     let stopping = running.stopping();
     tokio::select! {
