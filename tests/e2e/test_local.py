@@ -38,6 +38,22 @@ def test_a_leader_waits_for_no_successor_when_all_stop(small):
     assert small.logged("node stopped") and not small.logged("cannot transfer leadership", "stored state is incomplete")
 
 
+def test_start_waits_for_its_own_nodes_only_when_asked(binary, tmp_path):
+    region = settings.REGIONS[0]
+    cluster = Cluster(tmp_path / "data", [region], nodes=3)
+    try:
+        cluster.up()
+        cluster.kill(region)
+        # One node of three has no quorum, so it never serves.
+        cluster.local("start", f"{region}/1")
+        alone = cluster.local("start", f"{region}/1", "--wait=1", check=False)
+        assert alone.returncode == 1 and f"{region}/1" in alone.stderr and f"{region}/2" not in alone.stderr
+        cluster.local("start", "--wait", f"{region}/1,{region}/2")
+        assert [node["ready"] for node in cluster.status()["regions"][0]["nodes"]] == [True, True, False]
+    finally:
+        cluster.end()
+
+
 def test_a_second_up_is_refused_and_harmless(small):
     small.up()
     again = small.local("up", "--detach", check=False)

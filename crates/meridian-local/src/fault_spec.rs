@@ -32,7 +32,7 @@ pub(crate) enum FaultSpec {
     /// Resume paused nodes.
     #[command(after_help = examples::PROCESS)]
     Resume(ProcessArgs),
-    /// Start nodes that are down, without waiting for them; `local status` shows the result.
+    /// Start nodes that are down.
     #[command(after_help = examples::PROCESS)]
     Start(ProcessArgs),
     /// Block all traffic between two sides.

@@ -115,6 +115,27 @@ async fn target_nodes(
     Ok(target.resolve(cluster, leader)?)
 }
 
+/// Returns when `nodes` serve, whatever the other nodes do.
+pub(crate) async fn await_serving(
+    dir: &DataDir,
+    nodes: &[NodeKey],
+    wait: Duration,
+) -> Result<(), Error> {
+    let until = Instant::now() + wait;
+    loop {
+        let mut report = control::report(dir).await?;
+        for region in &mut report.regions {
+            region
+                .nodes
+                .retain(|it| nodes.contains(&NodeKey::new(&region.name, it.id)));
+        }
+        match readiness(dir, &report, until, wait) {
+            Some(result) => return result,
+            None => tokio::time::sleep(Duration::from_millis(50)).await,
+        }
+    }
+}
+
 /// Starts or resumes every node, and returns when all serve that are still members.
 pub async fn start_all(dir: &DataDir, wait: Duration) -> Result<(), Error> {
     let nodes = Cluster::open(dir)?.nodes().map(|(key, _)| key).collect();

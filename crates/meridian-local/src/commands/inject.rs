@@ -1,7 +1,10 @@
 //! The commands of `meridian local` that inject a fault.
 
-use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand, error::ErrorKind};
+use clap::{
+    Arg, ArgMatches, Args, Command, FromArgMatches, Subcommand, error::ErrorKind, value_parser,
+};
 use serde_json::{Value, json};
+use std::time::Duration;
 
 use crate::{
     commands::flags::OutputArgs,
@@ -17,9 +20,11 @@ use crate::{
 pub struct InjectCommand {
     spec: Box<FaultSpec>,
     output: OutputArgs,
+    wait: Option<Duration>,
 }
 
-pub(super) async fn run(InjectCommand { spec, output }: &InjectCommand) -> Result<(), Error> {
+pub(super) async fn run(command: &InjectCommand) -> Result<(), Error> {
+    let InjectCommand { spec, output, wait } = command;
     let dir = output.data_dir()?;
     let mut fault = match spec.resolve(&dir).await {
         Ok(fault) => fault,
@@ -31,6 +36,9 @@ pub(super) async fn run(InjectCommand { spec, output }: &InjectCommand) -> Resul
         _ => Vec::new(),
     };
     let record = faults::inject(&dir, fault, spec.seed()).await?;
+    if let (Some(wait), Fault::Process { nodes, .. }) = (wait, &record.fault) {
+        faults::await_serving(&dir, nodes, *wait).await?;
+    }
     let mut text = record.description.replacen("  ", ": ", 1);
     if record.active {
         text += &format!(" (fault {})", record.id);
@@ -83,7 +91,9 @@ impl FromArgMatches for InjectCommand {
         let (_, inner) = matches
             .subcommand()
             .ok_or(clap::Error::new(ErrorKind::MissingSubcommand))?;
+        let wait_s = inner.try_get_one::<u32>("wait").ok().flatten();
         Ok(Self {
+            wait: wait_s.map(|it| Duration::from_secs((*it).into())),
             spec: FromArgMatches::from_arg_matches(matches)?,
             output: OutputArgs::from_arg_matches(inner)?,
         })
@@ -100,6 +110,7 @@ impl Subcommand for InjectCommand {
         command.subcommands(faults.get_subcommands().map(|fault| {
             let about = fault.get_about().cloned().unwrap_or_default();
             OutputArgs::augment_args(fault.clone())
+                .args((fault.get_name() == "start").then(wait_flag))
                 .about(about)
                 .display_order(None)
         }))
@@ -112,4 +123,16 @@ impl Subcommand for InjectCommand {
     fn has_subcommand(name: &str) -> bool {
         FaultSpec::has_subcommand(name)
     }
+}
+
+/// It is no part of the fault, so drills and the control API do not have it.
+fn wait_flag() -> Arg {
+    Arg::new("wait")
+        .long("wait")
+        .value_name("SECONDS")
+        .num_args(0..=1)
+        .require_equals(true)
+        .default_missing_value("60")
+        .value_parser(value_parser!(u32))
+        .help("Return only when the nodes serve, and fail after this time [default: 60]")
 }

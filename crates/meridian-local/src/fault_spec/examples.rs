@@ -4,7 +4,7 @@ pub(super) const PROCESS: &str = "Examples (kill, stop, pause, resume and start 
   meridian local kill eu-west-1            a whole Region
   meridian local pause eu-west-1/2         one node
   meridian local kill eu-west-1/leader     the current leader
-  meridian local start eu-west-1";
+  meridian local start eu-west-1 --wait    returns when its nodes serve";
 pub(super) const PARTITION: &str = "Examples:
   meridian local partition us-east-1 eu-west-1              two Regions cannot reach each other
   meridian local partition us-east-1 eu-west-1 --one-way    eu-west-1 receives nothing from us-east-1
