@@ -30,7 +30,7 @@ class Kms(http.server.ThreadingHTTPServer):
         self.lock, self.overlap = threading.Lock(), threading.Event()
         self.described, self.requests, self.gave_up = set(), collections.Counter(), False
         self.on_describe = lambda key: None
-        self.tags, self.tagged = {}, []
+        self.tags, self.tagged, self.aliases = {}, [], {}
 
     def respond(self, region, operation, body):
         key = body.get("KeyId", "").rpartition("/")[2]
@@ -40,7 +40,7 @@ class Kms(http.server.ThreadingHTTPServer):
             self.tagged += body["Tags"]
         if operation != "DescribeKey":
             lists = {"Keys": [{"KeyId": it} for it in KEYS], "Tags": self.tags.get((region, key), [])}
-            return lists | {"Aliases": [], "Grants": [], "Policy": '{"Statement": []}'}
+            return lists | {"Aliases": self.aliases.get(region, []), "Grants": [], "Policy": '{"Statement": []}'}
         self.described.add(key)
         if len(self.described) < 4 and not self.overlap.wait(8):
             self.gave_up = True
@@ -58,8 +58,7 @@ class Kms(http.server.ThreadingHTTPServer):
             "AWS_SECRET_ACCESS_KEY": "test",
             "AWS_REGION": HOME,
         }
-        flag = "--endpoint-url" if words[0] == "list" else "--endpoint"
-        return meridian("key", *words, flag, f"http://127.0.0.1:{self.server_port}", "--json", env=env)
+        return meridian("key", *words, "--endpoint", f"http://127.0.0.1:{self.server_port}", "--json", env=env)
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -101,6 +100,14 @@ def test_sync_reads_a_key_again_before_it_changes_it(kms, tmp_path):
     kms.on_describe = lambda key: key == KEYS[-1] and tag.update(TagValue="new")
     kms.run(tmp_path, "sync", "--all", "--from", HOME, "--confirm", "all", "--allow-widening")
     assert kms.tagged == [{"TagKey": "team", "TagValue": "new"}]
+
+
+@pytest.mark.parametrize("is_deleted_meanwhile", [False, True])
+def test_sync_lists_the_aliases_again_before_it_copies_one(kms, tmp_path, is_deleted_meanwhile):
+    kms.aliases[HOME] = [{"AliasName": "alias/orders", "TargetKeyId": KEYS[0]}]
+    kms.on_describe = lambda key: is_deleted_meanwhile and key == KEYS[-1] and kms.aliases.clear()
+    kms.run(tmp_path, "sync", "--all", "--from", HOME, "--confirm", "all", "--allow-widening")
+    assert kms.requests[OTHER, "CreateAlias"] == (0 if is_deleted_meanwhile else 1)
 
 
 @pytest.mark.full

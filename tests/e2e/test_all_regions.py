@@ -4,7 +4,7 @@ import resource
 
 import pytest
 
-from harness.cluster import Cluster, meridian
+from harness.cluster import Cluster, meridian, wait_until
 
 
 @pytest.fixture
@@ -30,5 +30,11 @@ def test_the_status_of_17_regions_fits_a_terminal(binary, tmp_path, few_open_fil
             assert set(regions) <= {line.partition(" ")[0] for line in lines}
             assert "\nsa-east-1\n  alarm: no node responds\n" in text
             assert len(lines) <= 40 and max(map(len, lines)) <= 100, text
+
+        def names_only_the_lost_peer():
+            text = meridian("region", "status", "--data-dir", cluster.data_dir).stdout
+            return text.count("to 15 of 16 peers") == text.count("  to sa-east-1") == 16
+
+        wait_until(names_only_the_lost_peer, "`region status` sums up the peers that are in sync", every_s=1)
     finally:
         cluster.end()

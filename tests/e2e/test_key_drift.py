@@ -11,6 +11,7 @@ from harness import identities, settings
 from harness.clients import gateway, key_state, multi_region_key, refused
 from harness.cluster import Cluster, meridian
 from harness.fixtures import serve
+from harness.production import EAST, WEST, Production
 
 pytestmark = pytest.mark.cluster(1, 1, 1)
 
@@ -221,6 +222,39 @@ def test_all_finds_keys_that_the_default_region_does_not_have(cluster, env, key)
     tag(gateway(cluster, THIRD), remote, team="a")
     report = {found["key"]: found["regions"] for found in run(env, "diff", "--all", "--json", code=1)["keys"]}
     assert (report[key][OTHER]["verdict"], report[remote][THIRD]["verdict"]) == ("same", "different")
+
+
+def test_the_key_commands_name_their_target_alike(cluster, env, key):
+    url = env["AWS_ENDPOINT_URL_KMS"]
+    elsewhere = env | {"AWS_ENDPOINT_URL_KMS": "http://127.0.0.1:1", "MERIDIAN_DATA_DIR": str(cluster.data_dir)}
+    for number, flags in enumerate(
+        [
+            ["--data-dir", cluster.data_dir],
+            ["--endpoint", url],
+            ["--endpoint-url", url],
+            ["--endpoint", f"{HOME.upper()}={url}", "--endpoint-url", f"{OTHER}={url}"],
+        ]
+    ):
+        tag(gateway(cluster, HOME), key, round=str(number))
+        assert run(elsewhere, "diff", key, "--json", *flags, code=1)["verdict"] == "different"
+        sync(elsewhere, key, *flags)
+        run(elsewhere, "diff", key, *flags)
+        assert key in meridian("key", "list", *flags, env=elsewhere, check=False).stdout
+    assert "127.0.0.1:1" in run(elsewhere, "diff", key, code=1), "a variable does not make the caller root"
+    assert f"no endpoint for {OTHER}" in run(env, "list", "--in", OTHER, "--endpoint", f"{HOME}={url}", code=1)
+    run(env, "diff", key, "--data-dir", cluster.data_dir, "--endpoint", url, code=2)
+
+
+def test_an_operator_directory_supplies_the_only_endpoints(env, tmp_path):
+    with Production(tmp_path, {EAST: 1, WEST: 1}, scheduled_backups=False) as site:
+        key, flags = site.create_key(EAST, WEST), ["--operator", site.operator]
+        env = env | dict(zip(("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), site.root_key, strict=True))
+        env["AWS_CA_BUNDLE"] = ""
+        tag(site.kms(EAST), key, team="a")
+        sync(env, key, *flags)
+        assert site.kms(WEST).list_resource_tags(KeyId=key)["Tags"]
+        site.kill(WEST)
+        assert f"no node of the deployment serves {WEST}" in run(env, "diff", key, *flags, code=1)
 
 
 def test_a_wrong_key_or_region_is_explained(cluster, env, key):

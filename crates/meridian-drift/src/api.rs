@@ -27,6 +27,23 @@ pub(crate) struct ApiArgs {
     pub(crate) profile: Option<String>,
 }
 
+/// Where requests go unless `--endpoint` says otherwise.
+pub struct ApiTarget {
+    /// Supplies the credentials and, without `serving`, the endpoints.
+    pub environment: AwsEnvironment,
+    /// The endpoints of a named deployment, by Region. No request goes anywhere else.
+    pub serving: Option<BTreeMap<String, String>>,
+}
+
+impl From<AwsEnvironment> for ApiTarget {
+    fn from(environment: AwsEnvironment) -> Self {
+        Self {
+            environment,
+            serving: None,
+        }
+    }
+}
+
 pub(crate) fn parse_region(text: &str) -> Result<String, Infallible> {
     Ok(text.to_lowercase())
 }
@@ -35,15 +52,16 @@ pub(crate) struct KmsApi {
     environment: AwsEnvironment,
     credentials: Credentials,
     endpoints: BTreeMap<Option<String>, String>,
+    serving: Option<BTreeMap<String, String>>,
     clients: RefCell<BTreeMap<String, Client>>,
     queues: RefCell<BTreeMap<String, Rc<ThrottleQueue>>>,
 }
 
 impl KmsApi {
-    pub(crate) fn new(args: &ApiArgs, environment: AwsEnvironment) -> Self {
+    pub(crate) fn new(args: &ApiArgs, target: ApiTarget) -> Self {
         let environment = match &args.profile {
-            Some(profile) => environment.with_profile(profile),
-            None => environment,
+            Some(profile) => target.environment.with_profile(profile),
+            None => target.environment,
         };
         let endpoints = args.endpoint.iter();
         Self {
@@ -52,6 +70,7 @@ impl KmsApi {
             endpoints: endpoints
                 .map(|(region, url)| (region.as_deref().map(str::to_lowercase), url.clone()))
                 .collect(),
+            serving: target.serving,
             clients: RefCell::default(),
             queues: RefCell::default(),
         }
@@ -65,7 +84,8 @@ impl KmsApi {
     }
 
     pub(crate) fn regions_with_endpoint(&self) -> impl Iterator<Item = &String> {
-        self.endpoints.keys().flatten()
+        let serving = self.serving.iter().flat_map(BTreeMap::keys);
+        self.endpoints.keys().flatten().chain(serving)
     }
 
     pub(crate) async fn read<T: DeserializeOwned>(
@@ -122,6 +142,12 @@ impl KmsApi {
     }
 
     pub(crate) fn endpoint(&self, region: &str) -> Result<String, Error> {
+        if let Some(serving) = &self.serving {
+            return serving
+                .get(region)
+                .cloned()
+                .ok_or_else(|| Error::NotServing(region.to_owned()));
+        }
         let named = self.endpoints.get(&Some(region.to_owned()));
         match named.or(self.endpoints.get(&None)) {
             Some(url) => Ok(url.clone()),

@@ -2,14 +2,14 @@
 
 use clap::Args;
 use futures::StreamExt;
-use kms_client::{AwsEnvironment, sweep::visit};
+use kms_client::sweep::visit;
 use kms_os::{error::explain, say, table::escape_text};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Error,
-    api::{ApiArgs, KmsApi, parse_region},
+    api::{ApiArgs, ApiTarget, KmsApi, parse_region},
     comparison::{KeyComparison, RegionVerdict, compare, find_and_compare},
     settings::SettingsReader,
 };
@@ -19,8 +19,9 @@ pub const DIFF_EXAMPLES: &str = "Examples:
   meridian key diff alias/payments
   meridian key diff mrk-0123... --from eu-west-1
   meridian key diff --all --json
-Finds credentials and endpoints as the AWS CLI does. For a local cluster, first run
-`eval \"$(meridian local env)\"`. Exits with 1 if a Region differs or could not be checked.";
+  meridian key diff --all --data-dir .meridian/local
+Without --data-dir or --operator, it finds credentials and endpoints as the AWS CLI does.
+Exits with 1 if a Region differs or could not be checked.";
 
 /// The flags of `key diff`.
 #[derive(Debug, Args)]
@@ -54,10 +55,10 @@ struct DiffReport {
 /// Runs `key diff`. For a key in more than `max_detailed_regions`, equal results are printed once.
 pub async fn diff(
     args: &DiffArgs,
-    environment: AwsEnvironment,
+    target: ApiTarget,
     max_detailed_regions: usize,
 ) -> Result<(), Error> {
-    let api = KmsApi::new(&args.api, environment);
+    let api = KmsApi::new(&args.api, target);
     let from = args.from.as_deref();
     let report = match &args.key {
         Some(name) => {

@@ -49,7 +49,10 @@ impl ReplicaComparer {
         profile: Option<String>,
         environment: AwsEnvironment,
     ) -> Self {
-        Self(KmsApi::new(&ApiArgs { endpoint, profile }, environment))
+        Self(KmsApi::new(
+            &ApiArgs { endpoint, profile },
+            environment.into(),
+        ))
     }
 
     /// Returns a function that reads the copies of one key. Its calls share the lists of aliases.

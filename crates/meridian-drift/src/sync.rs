@@ -3,17 +3,14 @@
 use clap::Args;
 use futures::StreamExt;
 use kms_admin::confirm::{ConfirmArgs, Cost};
-use kms_client::{
-    AwsEnvironment,
-    sweep::{Progress, visit},
-};
+use kms_client::sweep::{Progress, visit};
 use kms_os::{error::explain, say, table::escape_text};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::{
     Error,
-    api::{ApiArgs, KmsApi, parse_region},
+    api::{ApiArgs, ApiTarget, KmsApi, parse_region},
     comparison::{compare, find_and_compare},
     plan::{ChangeStatus, PlanOptions, SyncPlan},
     settings::SettingsReader,
@@ -25,8 +22,8 @@ pub const SYNC_EXAMPLES: &str = "Examples:
   meridian key sync alias/payments --from us-east-1 --to eu-west-1 --prune --plan
   meridian key sync alias/payments --from us-east-1 --confirm alias/payments
   meridian key sync --all --from us-east-1 --confirm all         for a timer; never widens access
-Finds credentials and endpoints as the AWS CLI does. Never changes a key's state, and never
-bypasses the policy lockout check.";
+Without --data-dir or --operator, it finds credentials and endpoints as the AWS CLI does.
+Never changes a key's state, and never bypasses the policy lockout check.";
 
 /// The flags of `key sync`.
 #[derive(Debug, Args)]
@@ -64,8 +61,8 @@ pub struct SyncArgs {
 }
 
 /// Runs `key sync`.
-pub async fn sync(args: &SyncArgs, environment: AwsEnvironment) -> Result<(), Error> {
-    let api = KmsApi::new(&args.api, environment);
+pub async fn sync(args: &SyncArgs, target: ApiTarget) -> Result<(), Error> {
+    let api = KmsApi::new(&args.api, target);
     if args.to.contains(&args.from) {
         return Err(Error::SameRegion);
     }

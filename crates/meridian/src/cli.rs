@@ -201,7 +201,7 @@ pub fn main() -> ExitCode {
 }
 
 fn command_tree() -> clap::Command {
-    presentation::group_by_task(presentation::add_region_aliases(Cli::command()))
+    presentation::group_by_task(presentation::add_aws_aliases(Cli::command()))
 }
 
 type DefineCommand = fn(clap::Command) -> clap::Command;
@@ -235,7 +235,7 @@ fn match_frequent_command(words: &[OsString]) -> Option<ArgMatches> {
         .version(env!("CARGO_PKG_VERSION"))
         .propagate_version(true)
         .subcommand(define(clap::Command::new(name)));
-    presentation::add_region_aliases(root)
+    presentation::add_aws_aliases(root)
         .try_get_matches_from(words)
         .ok()
 }

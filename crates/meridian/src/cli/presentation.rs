@@ -106,8 +106,8 @@ fn grouped(command: Command, groups: &[(&str, &[&str])]) -> Command {
     command.help_template(template)
 }
 
-/// Makes `--region`, the AWS CLI's name, an alias of every `--in`.
-pub(super) fn add_region_aliases(command: Command) -> Command {
+/// Adds the AWS CLI's names: `--region` for every `--in`, `--endpoint-url` for every `--endpoint`.
+pub(super) fn add_aws_aliases(command: Command) -> Command {
     let is_taken = command.get_arguments().any(|arg| {
         let aliases = arg.get_all_aliases().unwrap_or_default();
         arg.get_long() == Some("region") || aliases.contains(&"region")
@@ -115,7 +115,8 @@ pub(super) fn add_region_aliases(command: Command) -> Command {
     command
         .mut_args(|arg| match arg.get_long() {
             Some("in") if !is_taken => arg.visible_alias("region"),
+            Some("endpoint") => arg.visible_alias("endpoint-url"),
             _ => arg,
         })
-        .mut_subcommands(add_region_aliases)
+        .mut_subcommands(add_aws_aliases)
 }

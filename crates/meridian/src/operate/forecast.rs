@@ -130,6 +130,19 @@ pub(super) async fn print_outlook(
     Some(facts)
 }
 
+/// Returns the KMS endpoint of one node in each data Region that serves.
+pub(super) async fn api_urls(access: &Access) -> Result<BTreeMap<String, String>, OperatorError> {
+    let mut urls = BTreeMap::new();
+    for (region, mut serving) in serving::regions(access).await? {
+        if let Some(node) = serving.nodes.first_mut()
+            && !serving.is_witness
+        {
+            urls.insert(region.to_string(), read_page(node, None).await?.api_url);
+        }
+    }
+    Ok(urls)
+}
+
 fn forecast<'a>(facts: &DeploymentFacts, lost: impl Iterator<Item = &'a Region>) -> Forecasts {
     lost.map(|it| (it.clone(), if_lost(facts, it))).collect()
 }
@@ -186,13 +199,19 @@ async fn read(mut node: AdminClient) -> Result<RegionFacts, AdminError> {
     let mut keys = BTreeMap::new();
     loop {
         let after = keys.keys().next_back().map(ToString::to_string);
-        let reply = node.failover_facts(FailoverFactsRequest { after }).await?;
-        let page: RegionFacts = kms_state::decode(&reply.facts)
-            .map_err(|error| AdminError::Internal(error.to_string()))?;
+        let page = read_page(&mut node, after).await?;
         let is_last = page.keys.len() < KEYS_PER_PAGE;
         keys.extend(page.keys);
         if is_last {
             return Ok(RegionFacts { keys, ..page });
         }
     }
+}
+
+async fn read_page(
+    node: &mut AdminClient,
+    after: Option<String>,
+) -> Result<RegionFacts, AdminError> {
+    let reply = node.failover_facts(FailoverFactsRequest { after }).await?;
+    kms_state::decode(&reply.facts).map_err(|error| AdminError::Internal(error.to_string()))
 }

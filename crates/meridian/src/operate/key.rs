@@ -1,7 +1,6 @@
 //! `meridian key`: one key's primary, moved by an operator; and who would miss the key.
 
 use clap::Subcommand;
-use kms_client::AwsEnvironment;
 use meridian_local::region_notes::MAX_DETAILED_REGIONS;
 
 use crate::{
@@ -9,6 +8,7 @@ use crate::{
     operate::{
         key_list,
         key_stop::{self, KeyStopCommand},
+        key_target::WithTarget,
         region::{PromoteKeyArgs, promote_key},
         rescue,
         safe_to_delete::{self, SafeToDeleteArgs},
@@ -35,10 +35,10 @@ If the primary Region is available, use `aws kms update-primary-region` instead.
     Rescue(rescue::RescueArgs),
     /// Compare a key's policy, aliases, tags, grants and state between its Regions.
     #[command(after_help = meridian_drift::DIFF_EXAMPLES)]
-    Diff(meridian_drift::DiffArgs),
+    Diff(WithTarget<meridian_drift::DiffArgs>),
     /// Copy a key's policy, aliases, tags and grants from one Region to the others.
     #[command(after_help = meridian_drift::SYNC_EXAMPLES)]
-    Sync(meridian_drift::SyncArgs),
+    Sync(WithTarget<meridian_drift::SyncArgs>),
     /// Check a key's recent use, aliases and grants before deleting it.
     #[command(after_help = "Examples:
   meridian key safe-to-delete alias/payments
@@ -57,14 +57,9 @@ pub async fn run(command: KeyCommand) -> Result<(), Failure> {
         KeyCommand::Promote(args) => promote_key(args).await,
         KeyCommand::Rescue(args) => rescue::run(&args).await,
         KeyCommand::Diff(args) => {
-            Ok(
-                meridian_drift::diff(&args, AwsEnvironment::of_process(), MAX_DETAILED_REGIONS)
-                    .await?,
-            )
+            Ok(meridian_drift::diff(&args.own, args.target().await?, MAX_DETAILED_REGIONS).await?)
         }
-        KeyCommand::Sync(args) => {
-            Ok(meridian_drift::sync(&args, AwsEnvironment::of_process()).await?)
-        }
+        KeyCommand::Sync(args) => Ok(meridian_drift::sync(&args.own, args.target().await?).await?),
         KeyCommand::SafeToDelete(args) => safe_to_delete::run(&args).await,
     }
 }

@@ -4,7 +4,7 @@ use clap::Args;
 use futures::{StreamExt, future::join_all};
 use kms_audit::{Filter, Term, TermKind};
 use kms_client::{
-    AwsEnvironment, CallError, Client, Credentials, KeyRestriction,
+    AwsEnvironment, CallError, Client, Credentials, KeyRestriction, Pager, read_endpoint,
     service::KMS,
     sweep::{ThrottleQueue, visit},
 };
@@ -15,10 +15,7 @@ use kms_os::{
     table::{Align, Table, escape_text},
 };
 use kms_types::{Entropy, Region};
-use meridian_local::{
-    credentials::root_credential,
-    layout::{Cluster, DataDir},
-};
+use meridian_local::layout::{Cluster, DataDir};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -27,6 +24,7 @@ use crate::{
     failure::Failure,
     operate::{
         audit::{Asked, Place},
+        key_target::local_root,
         patience::patiently,
         query_error::ListError,
         target::Target,
@@ -38,7 +36,7 @@ const SEARCHED_RECORDS: usize = 500;
 pub(super) const EXAMPLES: &str = "Examples:
   meridian key list                              every Region of the local cluster
   meridian key list --region eu-west-1 --json
-  meridian key list --region eu-west-1 --endpoint-url https://kms.eu.internal
+  meridian key list --region eu-west-1 --endpoint https://kms.eu.internal
 A local cluster is read as its first account's root. Otherwise credentials, Region and endpoint
 come from your AWS configuration, and that endpoint must belong to the deployment.
 Exits with 1 if a Region or a key could not be read.";
@@ -46,15 +44,17 @@ Exits with 1 if a Region or a key could not be read.";
 /// Flags of `key list`.
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// The Regions to list [default: all of a local cluster, or else your default AWS Region].
+    /// The Regions to list [default: all of a local cluster, those that --endpoint names, or else
+    /// your default AWS Region].
     #[arg(long = "in", value_name = "REGION,...", value_delimiter = ',')]
     regions: Vec<Region>,
     /// List only the keys that are stopped, and those that could not be read.
     #[arg(long)]
     stopped: bool,
-    /// The KMS endpoint. Overrides --data-dir, --operator and --admin.
-    #[arg(long, value_name = "URL")]
-    endpoint_url: Option<String>,
+    /// The KMS endpoint of one Region, or of all; may be repeated. Overrides --data-dir, --operator
+    /// and --admin.
+    #[arg(long, value_name = "[REGION=]URL")]
+    endpoint: Vec<String>,
     #[command(flatten)]
     access: Target,
     /// Print JSON.
@@ -64,7 +64,7 @@ pub struct ListArgs {
 
 /// The endpoint and credentials to list with.
 struct KeySource {
-    endpoint: String,
+    endpoints: BTreeMap<Option<String>, String>,
     environment: AwsEnvironment,
     default_regions: Vec<String>,
 }
@@ -82,21 +82,21 @@ struct ListedKey {
 }
 
 pub(super) async fn run(args: &ListArgs) -> Result<(), Failure> {
-    let source = match (&args.endpoint_url, &args.access) {
-        (None, Target::Local(dir)) => KeySource::local(&dir.data_dir()?)?,
-        (url, _) => KeySource::configured(url.clone())?,
+    let source = match (args.endpoint.as_slice(), &args.access) {
+        ([], Target::Local(dir)) => KeySource::local(&dir.data_dir()?)?,
+        (named, _) => KeySource::configured(named)?,
     };
     let clients = source.clients(&args.regions)?;
     let progress = "Reading keys, which takes one DescribeKey request for each.";
     let results = patiently(join_all(clients.iter().map(list_region)), progress).await;
     // An operator directory has no KMS endpoint, so the AWS configuration has supplied one.
-    if args.endpoint_url.is_none()
+    if args.endpoint.is_empty()
         && !matches!(args.access, Target::Local(_))
         && let Some((client, _)) = clients.iter().zip(&results).find(|(_, keys)| keys.is_ok())
         && let Err(why) = check_endpoint(client, &args.access).await
     {
         return Err(ListError::UnconfirmedEndpoint {
-            endpoint: source.endpoint,
+            endpoint: source.endpoint(client.region())?.clone(),
             target: args.access.to_string(),
             why,
         }
@@ -147,26 +147,41 @@ async fn check_endpoint(client: &Client, target: &Target) -> Result<(), String> 
 impl KeySource {
     fn local(dir: &DataDir) -> Result<Self, Failure> {
         let cluster = Cluster::open(dir)?;
-        let root = root_credential(dir, &cluster)?;
         let regions = cluster.data_regions().map(|plan| plan.name.to_string());
         Ok(Self {
-            endpoint: cluster.endpoint(),
-            environment: AwsEnvironment::of([
-                ("AWS_ACCESS_KEY_ID", root.access_key_id),
-                ("AWS_SECRET_ACCESS_KEY", root.secret_access_key),
-            ]),
+            endpoints: [(None, cluster.endpoint())].into(),
+            environment: local_root(dir, &cluster)?,
             default_regions: regions.collect(),
         })
     }
 
-    fn configured(endpoint: Option<String>) -> Result<Self, ListError> {
+    fn configured(named: &[String]) -> Result<Self, ListError> {
         let environment = AwsEnvironment::of_process();
-        let configured = environment.configured_endpoints(&KMS)?.into_iter().next();
+        // The client refuses an invalid URL, with exit code 1.
+        let named = named
+            .iter()
+            .map(|text| read_endpoint(text).unwrap_or((None, text.clone())));
+        let named = named.map(|(region, url)| (region.map(|it| it.to_lowercase()), url));
+        let mut endpoints = BTreeMap::from_iter(named);
+        if endpoints.is_empty() {
+            let configured = environment.configured_endpoints(&KMS)?.into_iter().next();
+            endpoints.insert(None, configured.ok_or(ListError::NoEndpoint)?);
+        }
+        let mut default_regions = Vec::from_iter(endpoints.keys().flatten().cloned());
+        if default_regions.is_empty() {
+            default_regions.extend(environment.region()?);
+        }
         Ok(Self {
-            endpoint: endpoint.or(configured).ok_or(ListError::NoEndpoint)?,
-            default_regions: environment.region()?.into_iter().collect(),
+            endpoints,
             environment,
+            default_regions,
         })
+    }
+
+    fn endpoint(&self, region: &str) -> Result<&String, ListError> {
+        let own = self.endpoints.get(&Some(region.to_owned()));
+        own.or(self.endpoints.get(&None))
+            .ok_or_else(|| ListError::NoEndpointFor(region.to_owned()))
     }
 
     fn clients(&self, named: &[Region]) -> Result<Vec<Client>, ListError> {
@@ -176,17 +191,12 @@ impl KeySource {
             named => named.iter().map(Region::to_string).collect(),
         };
         let credentials = Credentials::new(self.environment.clone());
-        let endpoint = Some(self.endpoint.as_str());
         let open = |region: &String| {
-            Client::open(
-                &KMS,
-                region,
-                endpoint,
-                &self.environment,
-                credentials.clone(),
-            )
+            let url = Some(self.endpoint(region)?.as_str());
+            let client = Client::open(&KMS, region, url, &self.environment, credentials.clone());
+            Ok(client?)
         };
-        Ok(regions.iter().map(open).collect::<Result<_, _>>()?)
+        regions.iter().map(open).collect()
     }
 }
 
@@ -228,17 +238,11 @@ async fn list_region(client: &Client) -> Result<Vec<ListedKey>, CallError> {
 
 /// Returns the entries of every page of `List{member}`.
 async fn list_all(client: &Client, member: &str, limit: u32) -> Result<Vec<Value>, CallError> {
-    let mut entries = Vec::new();
-    let mut input = json!({ "Limit": limit });
-    loop {
-        let page: Value = client.call(&format!("List{member}"), &input).await?;
-        let listed = page.get(member).and_then(Value::as_array);
-        entries.extend(listed.into_iter().flatten().cloned());
-        match page.get("NextMarker").and_then(Value::as_str) {
-            Some(marker) => input = json!({ "Limit": limit, "Marker": marker }),
-            None => return Ok(entries),
-        }
+    let mut pager = Pager::new(member, json!({ "Limit": limit }));
+    while let Some(input) = pager.next_input() {
+        pager.add(client.call(&format!("List{member}"), &input).await?);
     }
+    Ok(pager.entries)
 }
 
 fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {

@@ -11,6 +11,7 @@ pub mod key;
 pub mod key_error;
 pub mod key_list;
 pub mod key_stop;
+pub mod key_target;
 pub mod node;
 pub(crate) mod patience;
 mod progress_marker;

@@ -9,6 +9,9 @@ pub enum ListError {
     /// This command never falls back to AWS's own endpoint.
     #[error("no KMS endpoint is configured: pass --endpoint-url, or set AWS_ENDPOINT_URL_KMS")]
     NoEndpoint,
+    /// `--endpoint` names only other Regions.
+    #[error("no endpoint for {0}: add --endpoint {0}=URL")]
+    NoEndpointFor(String),
     /// Neither a flag nor the AWS configuration names a Region.
     #[error("no Region is configured: pass --region, or set AWS_REGION")]
     NoRegion,

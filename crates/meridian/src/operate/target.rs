@@ -26,10 +26,10 @@ use crate::failure::Failure;
 
 /// Commands, or groups of them, that change no target or name it in their output. All others name
 /// theirs on standard error, so a new command does too.
-const UNANNOUNCED: &str = "audit, authz, bench, cert status, drill, key list, key safe-to-delete, \
-    key status, local calls, local clock show, local env, local faults, local hosts, local logs, \
-    local status, local supervise, local up, migrate, node compare, region registers, \
-    kit check, region status, rotation, status, twin";
+const UNANNOUNCED: &str = "audit, authz, bench, cert status, drill, key diff, key list, key sync, \
+    key safe-to-delete, key status, local calls, local clock show, local env, local faults, \
+    local hosts, local logs, local status, local supervise, local up, migrate, node compare, \
+    region registers, kit check, region status, rotation, status, twin";
 
 /// The resolved target of a command.
 #[derive(Debug, Clone)]

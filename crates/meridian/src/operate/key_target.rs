@@ -1,0 +1,59 @@
+//! Lets the commands that use only the KMS API name their target as operator commands do.
+
+use clap::Args;
+use kms_admin::access::Access;
+use kms_client::AwsEnvironment;
+use meridian_drift::ApiTarget;
+use meridian_local::{
+    credentials::root_credential,
+    layout::{Cluster, DataDir},
+};
+use std::path::PathBuf;
+
+use super::forecast::api_urls;
+use crate::failure::Failure;
+
+/// A command's own flags, and those for its target.
+// These flags have no variables, because scripts that set those rely on their AWS credentials.
+#[derive(Debug, Args)]
+pub struct WithTarget<T: Args> {
+    #[command(flatten)]
+    pub(super) own: T,
+    /// Use this local cluster, as its first account's root.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["operator", "endpoint", "profile"])]
+    data_dir: Option<PathBuf>,
+    /// Use the deployment of this operator directory, with your AWS credentials.
+    #[arg(long, value_name = "DIR", conflicts_with = "endpoint")]
+    operator: Option<PathBuf>,
+}
+
+impl<T: Args> WithTarget<T> {
+    pub(super) async fn target(&self) -> Result<ApiTarget, Failure> {
+        let mut target = ApiTarget::from(AwsEnvironment::of_process());
+        if let Some(dir) = &self.data_dir {
+            let dir = DataDir::new(dir)?;
+            target.environment = local_root(&dir, &Cluster::open(&dir)?)?;
+        } else if let Some(folder) = &self.operator {
+            target.serving = Some(api_urls(&Access::of_directory(folder)?).await?);
+            let bundle = folder.join("api-ca.pem");
+            if bundle.exists() && target.environment.get("AWS_CA_BUNDLE").is_none() {
+                target.environment = target
+                    .environment
+                    .with([("AWS_CA_BUNDLE", bundle.to_string_lossy())]);
+            }
+        }
+        Ok(target)
+    }
+}
+
+/// Returns the settings of a local cluster's first account and Region, and none of the user's.
+pub(super) fn local_root(dir: &DataDir, cluster: &Cluster) -> Result<AwsEnvironment, Failure> {
+    let root = root_credential(dir, cluster)?;
+    let region = cluster.data_regions().next();
+    Ok(AwsEnvironment::of([
+        ("AWS_ACCESS_KEY_ID", root.access_key_id),
+        ("AWS_SECRET_ACCESS_KEY", root.secret_access_key),
+    ])
+    .with([("AWS_ENDPOINT_URL_KMS", cluster.endpoint())])
+    .with(region.map(|it| ("AWS_REGION", it.name.as_str()))))
+}
