@@ -15,6 +15,7 @@ from manual.shell import runs
 
 BACKUP = "docs/operate/backup.md"
 FAILOVER = "docs/operate/failover.md"
+PROMOTE_REGION = f"{FAILOVER}#Promote another Region:meridian region"
 ROOT_KEYS = "docs/operate/root-keys.md"
 
 
@@ -110,17 +111,53 @@ def test_regions_are_added_removed_rebuilt_and_moved(shell):
     assert site.decrypts(site.encrypt(site.create_key(US, EU)), EU)
 
 
-@runs(f"{FAILOVER}#Before an outage", f"{FAILOVER}#Promote another Region", f"{FAILOVER}#Unblock rotations", blocks=3)
+@runs(
+    f"{FAILOVER}#Before an outage",
+    f"{FAILOVER}#Promote another Region:meridian key",
+    PROMOTE_REGION,
+    f"{FAILOVER}#Unblock rotations",
+    blocks=4,
+)
 def test_a_lost_region_is_replaced_and_evicted(shell):
     kms = local_cluster(shell, US, EU, flags="--witness")
     keys = [kms.create_key(US, EU) for _ in range(2)]
     shell.export(KEY=keys[0])
     assert f"IAM can move to {EU}" in shell.paste_through("status --if-lost")
+    shell.replace(" --kit recovery.kit", "")
     shell.run(f"meridian local kill {US}")
     shell.paste_through("key promote")
     assert [kms.members(key, EU)[0] for key in keys] == [EU, US]
     shell.paste_rest()
     wait_until(lambda: all(kms.members(key, EU) == [EU] for key in keys), "both keys have one member")
+
+
+# The two ways to fail back are alternatives, so each follows a failover of its own.
+@runs(PROMOTE_REGION, f"{FAILOVER}#Fail back:meridian", PROMOTE_REGION, f"{FAILOVER}#Fail back:aws", blocks=4)
+def test_keys_and_the_identity_home_fail_back(shell):
+    site = Deployment.generate(shell, {US: 1, EU: 1, WITNESS: 1}).found()
+    shell.run("cp authority/recovery.kit .")
+    key = site.create_key(US, EU)
+    ciphertext = site.encrypt(key)
+    in_eu = f"--region {EU} --endpoint-url {site.endpoint(EU)}"
+
+    for user, last_command, primary_of_other in (("ann", "region promote", US), ("bob", "key promote", EU)):
+        other = site.create_key(EU, US)
+        site.stop(US)
+        promoted = shell.paste_through("region promote")
+        shell.export(KEY=key, IDENTITY_KEY=re.search(r"(mrk-\w+) .* the identity key", promoted)[1])
+        shell.run(f"aws iam create-user --user-name {user} {in_eu}")
+        shell.run(f"aws iam create-access-key --user-name {user} {in_eu}")
+        site.start(US)
+        site.wait_ready(US)
+        shell.wait_for(f"meridian region status --in {US} | grep 'identities  home {EU} .* lag 0'")
+
+        assert "access keys work until" not in shell.paste_through(last_command)
+        wait_until(lambda: site.members(key, US) == [US, EU], "the key has its first primary")
+        assert site.members(other, US)[0] == primary_of_other
+        # Only the home accepts this, and only if it has the user from the outage.
+        shell.run(f"aws iam create-access-key --user-name {user}")
+        shell.wait_for(f"meridian region status --in {EU} | grep 'identities  home {US} .* lag 0'")
+        assert site.decrypts(ciphertext, US) and site.decrypts(ciphertext, EU)
 
 
 @runs("docs/operate/key-drift.md", f"{FAILOVER}#Without a majority", blocks=2)
@@ -137,11 +174,11 @@ def test_replicas_are_aligned_and_one_continues_without_a_majority(shell):
 
 
 @runs(
-    f"{BACKUP}#Set up backups",
-    f"{BACKUP}#Check backups",
+    f"{BACKUP}#Add a backup key",
+    f"{BACKUP}#Backup and restore",
     f"{BACKUP}#Restore a Region",
     f"{BACKUP}#Restore from a surviving node",
-    blocks=7,
+    blocks=5,
 )
 def test_a_region_is_restored_from_a_backup_and_from_a_disk(shell):
     site = Deployment.generate(shell, {US: 2})
@@ -240,7 +277,12 @@ def test_each_loss_is_recovered_and_the_kit_is_replaced(shell):
     assert "is retired" in shell.paste_rest()
 
 
-@runs(ROOT_KEYS, blocks=6)
+# The rekey comes first, because it needs the unsealed file.
+ROOT_KEY_SECTIONS = ["After a machine is stolen", "Rotate the root key", "Rotate the domain key"]
+ROOT_KEY_SECTIONS += ["Seal the root key", "Seal the root key with HSMs"]
+
+
+@runs(*(f"{ROOT_KEYS}#{name}" for name in ROOT_KEY_SECTIONS), blocks=6)
 def test_root_keys_are_replaced_and_sealed(shell):
     tokens = Tokens(shell.home)
     shell.export(SOFTHSM2_CONF=tokens.configuration, SECOND_PIN=PIN)
