@@ -211,5 +211,5 @@ def test_every_weakness_has_a_sample_and_is_documented(binary):
     refusal = subprocess.run([binary, "test", "--waive", "?", "--", "true"], capture_output=True, text=True).stderr
     names = refusal.partition("possible values: ")[2].partition("]")[0].replace(",", " ").split()
     assert names == list(RUNS | {weakness: runs for weakness, *runs in CHORES.values()})
-    page = (settings.ROOT / "docs" / "test" / "weaknesses.md").read_text()
+    page = (settings.ROOT / "docs" / "reference" / "weaknesses.md").read_text()
     assert [name for name in names if f"| `{name}` |" not in page] == []

@@ -112,8 +112,9 @@ def test_unsafe_promotion_asks_and_is_audited(binary, tmp_path):
 
 
 def documented(path, name):
-    """A definition of docs/test/drills.md."""
-    blocks = re.findall(r"```toml\n(.*?)```", (settings.ROOT / "docs" / "test" / "drills.md").read_text(), re.DOTALL)
+    """A definition of the manual."""
+    text = "".join((settings.ROOT / "docs" / page).read_text() for page in ("test/drills.md", "reference/drill-steps.md"))
+    blocks = re.findall(r"```toml\n(.*?)```", text, re.DOTALL)
     path.write_text(next(block for block in blocks if f'name = "{name}"' in block))
     return path
 

@@ -47,7 +47,7 @@ def test_the_readme_installs_the_program(shell):
 
 @runs(
     "docs/start/install.md#Build from source",
-    "docs/test/applications.md#Test an application",
+    "docs/test/applications.md#:cargo build",
     "docs/operate/fips.md",
     blocks=3,
     private_network=False,

@@ -6,6 +6,7 @@ import shlex
 import pytest
 
 from harness import debian, emulator, programs, services, settings
+from manual import pages
 from manual.clusters import AP, EU, US, Deployment, Kms, host, local_cluster
 from manual.shell import runs
 
@@ -23,10 +24,16 @@ def region_names(shell):
 
 @runs("README.md#:meridian local up", blocks=1)
 def test_the_readme_starts_a_cluster(shell):
-    cluster = shell.paste_in_background("local up")
-    shell.wait_for("meridian status")
+    assert json.loads(shell.paste_through("create-key"))["KeyMetadata"]["MultiRegion"]
+    shell.run("meridian status")
     assert region_names(shell) == {US, EU, AP}
-    shell.stop(cluster)
+    shell.paste_rest()
+
+
+@runs("docs/test/applications.md#Python", blocks=1)
+def test_the_cross_region_test_of_the_readme_passes(shell):
+    shell.write("test_region_loss.py", pages.example("README.md", "python"))
+    assert "1 passed" in shell.paste_rest()
 
 
 @runs("docs/test/local-cluster.md", blocks=7)
@@ -53,6 +60,7 @@ def test_a_local_cluster_is_exposed_resized_reset_and_limited(shell):
     shell.paste_rest()
     errors = [kms.attempt("CreateAlias", AliasName=f"alias/{name}", TargetKeyId=key).get("__type") for name in "abc"]
     assert errors == [None, None, "LimitExceededException"]
+    assert any(kms.attempt("GenerateRandom", NumberOfBytes=1).get("__type") == "ThrottlingException" for _ in range(50))
 
 
 @runs("docs/test/emulators.md", blocks=2)
@@ -86,7 +94,7 @@ def test_npm_runs_in_the_environment_of_a_cluster(shell):
     assert not (shell.cwd / ".meridian" / "local").exists()
 
 
-@runs("docs/test/weaknesses.md", blocks=2)
+@runs("docs/test/weaknesses.md#:meridian test", blocks=2)
 def test_a_program_without_failover_passes_unless_it_must_survive(shell):
     kms = "import boto3, botocore.config\n"
     kms += "kms = boto3.client('kms', config=botocore.config.Config(read_timeout=2, retries={'max_attempts': 1}))\n"

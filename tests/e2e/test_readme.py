@@ -14,6 +14,7 @@ from harness.cluster import Cluster
 README = (settings.ROOT / "README.md").read_text()
 QUICK_START = (settings.ROOT / "docs" / "start" / "quick-start.md").read_text()
 GUIDE = (settings.ROOT / "docs" / "test" / "applications.md").read_text()
+WEAKNESSES = (settings.ROOT / "docs" / "test" / "weaknesses.md").read_text()
 PLUGIN = (settings.ROOT / "tests" / "pytest_meridian" / "README.md").read_text()
 TESTKIT = (settings.ROOT / "crates" / "meridian-testkit" / "README.md").read_text()
 
@@ -33,18 +34,18 @@ def test_the_first_screen_has_one_command_to_run_and_one_to_test():
 
 
 @pytest.mark.slow
-def test_the_example_has_the_weaknesses_that_the_readme_shows(binary, tmp_path):
-    _, directory, _, *arguments = next(block for block in blocks("sh", README) if "meridian test" in block).split()
+def test_the_example_has_the_documented_weaknesses(binary, tmp_path):
+    _, directory, _, *arguments = next(block for block in blocks("sh", WEAKNESSES) if "cd examples" in block).split()
     environment = programs.environment(tmp_path)
     result = subprocess.run(
         [binary, *arguments], cwd=settings.ROOT / directory, env=environment, capture_output=True, text=True, timeout=600
     )
     assert result.returncode == 1, result.stderr
-    assert set(blocks("text", README.partition("## Test your own program")[2])[0].splitlines()) <= set(result.stdout.splitlines())
+    assert set(blocks("text", WEAKNESSES)[0].splitlines()) <= set(result.stdout.splitlines())
 
 
 def test_the_quick_start(binary, tmp_path):
-    """All its commands run in one shell, and leave no cluster behind."""
+    """All its commands run in one shell without pauses, and leave no cluster behind."""
     script = "".join(blocks("sh", QUICK_START))
     data_dir = tmp_path / ".meridian" / "local"
     programs = tmp_path / "bin"
@@ -70,6 +71,8 @@ def test_the_quick_start(binary, tmp_path):
         )
         assert result.returncode == 0, result.stdout + result.stderr
         assert "hello" in result.stdout.splitlines()
+        assert "no node responds" not in result.stdout
+        assert result.stdout.count("  running  ready  ") == 9, result.stdout
         assert not list(temporary.iterdir())
         assert not data_dir.exists()
     finally:

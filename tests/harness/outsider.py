@@ -16,8 +16,8 @@ ANSWER_S = 3
 AT_ONCE = 4
 """Calls of a kind: a slow answer is not taken for a standstill."""
 AVOID_S = 1
-"""So long a Region that has failed an Encrypt comes last (docs/test/drills.md). A client that never went home
-again would feel nothing of a return."""
+"""So long a Region that has failed an Encrypt comes last (docs/reference/drill-results.md).
+A client that never went home again would feel nothing of a return."""
 
 
 class Outsider:
@@ -102,7 +102,7 @@ class Outsider:
 def standstill_ms(served: list[float], from_ms: int, to_ms: int, soon_ms: int) -> int:
     """The longest time without a success that begins in this time; it counts to its own end.
 
-    As docs/test/drills.md says: within `soon_ms`, or for a second or longer."""
+    As docs/reference/drill-results.md says: within `soon_ms`, or for a second or longer."""
     times = [from_ms, *sorted(int(at * 1000) for at in served if at * 1000 > from_ms)]
     pairs = [(begin, end) for begin, end in itertools.pairwise(times) if begin < to_ms]
     return max(end - begin for begin, end in pairs if begin - from_ms <= soon_ms or end - begin >= 1_000)
