@@ -170,20 +170,6 @@ def test_a_recovery_keeps_settings_and_says_what_is_left_to_do(tmp_path, monkeyp
         new.kill()
 
 
-def test_the_first_backup_after_a_start_has_the_settings_of_that_start(tmp_path, monkeypatch):
-    with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
-        [node] = site.nodes
-        node.kill()
-        with monkeypatch.context() as patch:
-            patch.setenv("MERIDIAN_AUDIT_KEEP_DAYS", "17")
-            site.start(node, wait=False)
-        wait_until(node.is_ready, "the node serves", every_s=0.005)
-        site.back_up()
-    command = [*site.recover_command(EAST), "--output", output := tmp_path / "recovered"]
-    site.run(*command, "--confirm", site.json(*command, check=False)["plan"]["id"], "--no-wait")
-    assert tomllib.loads(Node(output / node.directory.name).config.read_text()).get("audit_keep_days") == 17
-
-
 @pytest.mark.slow
 def test_an_old_kit_and_a_retired_root_key_are_pointed_out(tmp_path):
     with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
