@@ -2,9 +2,9 @@
 
 use kms_raft::Applied;
 use kms_state::{State, encode};
-use kms_types::{KeyId, RecordVersion};
+use kms_types::{KeyId, RecordVersion, Region};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     pin::pin,
     sync::{Arc, Mutex, PoisonError, Weak},
     time::Duration,
@@ -61,6 +61,8 @@ pub(crate) struct ChangeQueues {
 /// Each ticket holds one reference, so their count is the length of the queue.
 struct Queue {
     turn: Arc<Semaphore>,
+    /// Joining members for which an earlier call has waited in vain.
+    overdue: Mutex<BTreeSet<Region>>,
 }
 
 /// A call's place in a queue, which it leaves when this is dropped.
@@ -88,7 +90,10 @@ impl ChangeQueues {
             .and_then(Weak::upgrade)
             .unwrap_or_else(|| {
                 let turn = Arc::new(Semaphore::new(1));
-                Arc::new(Queue { turn })
+                Arc::new(Queue {
+                    turn,
+                    overdue: Mutex::default(),
+                })
             });
         if Arc::strong_count(&queue) > kind.max_calls() {
             return Err(WaitError::Crowded);
@@ -120,8 +125,7 @@ impl Ticket {
                 None => self.queue.turn.clone().acquire_owned().await.ok(),
             };
             if self.kind == ChangeKind::Shared {
-                let admitted = self.until(|state| !self.has_large_joins(state));
-                let _ = timeout(ADMISSION_WAIT, admitted).await;
+                self.wait_for_large_joins().await;
                 self.until(|state| !self.has_outstanding(state)).await;
             }
             turn
@@ -177,10 +181,30 @@ impl Ticket {
         state.committed(&self.key).map(|it| it.version.clone())
     }
 
-    fn has_large_joins(&self, state: &State) -> bool {
-        state.committed(&self.key).is_some_and(|record| {
-            record.joining_members().next().is_some() && encode(record).len() > LARGE_RECORD_BYTES
-        })
+    async fn wait_for_large_joins(&self) {
+        let overdue = || {
+            self.queue
+                .overdue
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        let record = self.applied.borrow().state.committed(&self.key).cloned();
+        let awaited = &self.joining(&self.applied.borrow().state) - &overdue();
+        if awaited.is_empty() || encode(&record).len() <= LARGE_RECORD_BYTES {
+            return;
+        }
+        let admitted = self.until(|state| self.joining(state).is_disjoint(&awaited));
+        if timeout(ADMISSION_WAIT, admitted).await.is_err() {
+            overdue().extend(awaited);
+        }
+    }
+
+    fn joining(&self, state: &State) -> BTreeSet<Region> {
+        let record = state.committed(&self.key).into_iter();
+        record
+            .flat_map(|it| it.joining_members())
+            .cloned()
+            .collect()
     }
 
     fn has_outstanding(&self, state: &State) -> bool {

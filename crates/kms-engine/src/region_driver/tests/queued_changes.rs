@@ -111,4 +111,7 @@ async fn a_large_joining_member_goes_first_but_blocks_nobody() {
     let mut ticket = queues.join(key_id(1), Shared).unwrap();
     assert_eq!(ticket.wait_for_turn().now_or_never(), None);
     assert_eq!(ticket.wait_for_turn().await, Ok(()));
+    let mut next = queues.join(key_id(1), Shared).unwrap();
+    drop(ticket);
+    assert_eq!(next.wait_for_turn().now_or_never(), Some(Ok(())));
 }
