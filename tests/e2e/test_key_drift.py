@@ -242,6 +242,8 @@ def test_the_key_commands_name_their_target_alike(cluster, env, key):
         assert key in meridian("key", "list", *flags, env=elsewhere, check=False).stdout
     assert "127.0.0.1:1" in run(elsewhere, "diff", key, code=1), "a variable does not make the caller root"
     assert f"no endpoint for {OTHER}" in run(env, "list", "--in", OTHER, "--endpoint", f"{HOME}={url}", code=1)
+    both = meridian("key", "list", "--endpoint", url, "--endpoint", f"{OTHER}={url}", "--json", env=env, check=False)
+    assert {it["region"] for it in json.loads(both.stdout)["keys"]} == {HOME, OTHER}
     run(env, "diff", key, "--data-dir", cluster.data_dir, "--endpoint", url, code=2)
 
 
@@ -253,8 +255,10 @@ def test_an_operator_directory_supplies_the_only_endpoints(env, tmp_path):
         tag(site.kms(EAST), key, team="a")
         sync(env, key, *flags)
         assert site.kms(WEST).list_resource_tags(KeyId=key)["Tags"]
+        assert run(env | {"AWS_REGION": "sa-east-1"}, "diff", "--all", "--json", *flags)["searched"] == [WEST, EAST]
         site.kill(WEST)
-        assert f"no node of the deployment serves {WEST}" in run(env, "diff", key, *flags, code=1)
+        unchecked = run(env, "diff", "--all", "--json", *flags, code=1)["unchecked"]
+        assert "none of its nodes serves" in unchecked[WEST]
 
 
 def test_a_wrong_key_or_region_is_explained(cluster, env, key):

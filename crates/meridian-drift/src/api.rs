@@ -27,12 +27,15 @@ pub(crate) struct ApiArgs {
     pub(crate) profile: Option<String>,
 }
 
+/// The KMS endpoint of each data Region of a deployment, or why it has none.
+pub type RegionEndpoints = BTreeMap<String, Result<String, String>>;
+
 /// Where requests go unless `--endpoint` says otherwise.
 pub struct ApiTarget {
     /// Supplies the credentials and, without `serving`, the endpoints.
     pub environment: AwsEnvironment,
     /// The endpoints of a named deployment, by Region. No request goes anywhere else.
-    pub serving: Option<BTreeMap<String, String>>,
+    pub serving: Option<RegionEndpoints>,
 }
 
 impl From<AwsEnvironment> for ApiTarget {
@@ -52,7 +55,7 @@ pub(crate) struct KmsApi {
     environment: AwsEnvironment,
     credentials: Credentials,
     endpoints: BTreeMap<Option<String>, String>,
-    serving: Option<BTreeMap<String, String>>,
+    serving: Option<RegionEndpoints>,
     clients: RefCell<BTreeMap<String, Client>>,
     queues: RefCell<BTreeMap<String, Rc<ThrottleQueue>>>,
 }
@@ -77,10 +80,21 @@ impl KmsApi {
     }
 
     pub(crate) fn region_or_default(&self, region: Option<&str>) -> Result<String, Error> {
-        match region {
-            Some(region) => Ok(region.to_owned()),
-            None => self.environment.region()?.ok_or(Error::NoRegion),
+        if let Some(region) = region {
+            return Ok(region.to_owned());
         }
+        let configured = self.environment.region()?;
+        let default = match &self.serving {
+            // The user's default Region need not be one of the named deployment.
+            Some(serving) => configured
+                .filter(|it| serving.contains_key(it))
+                .or_else(|| {
+                    let first = serving.iter().min_by_key(|(_, url)| url.is_err());
+                    first.map(|(region, _)| region.clone())
+                }),
+            None => configured,
+        };
+        default.ok_or(Error::NoRegion)
     }
 
     pub(crate) fn regions_with_endpoint(&self) -> impl Iterator<Item = &String> {
@@ -143,10 +157,12 @@ impl KmsApi {
 
     pub(crate) fn endpoint(&self, region: &str) -> Result<String, Error> {
         if let Some(serving) = &self.serving {
-            return serving
-                .get(region)
-                .cloned()
-                .ok_or_else(|| Error::NotServing(region.to_owned()));
+            let url = serving.get(region).cloned();
+            let url = url.unwrap_or_else(|| Err("it is no data Region of this deployment".into()));
+            return url.map_err(|reason| Error::NoEndpoint {
+                region: region.to_owned(),
+                reason,
+            });
         }
         let named = self.endpoints.get(&Some(region.to_owned()));
         match named.or(self.endpoints.get(&None)) {

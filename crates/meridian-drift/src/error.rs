@@ -7,8 +7,8 @@ use kms_client::{CallError, ClientError};
 pub enum Error {
     #[error("no Region is configured; pass --from REGION or set AWS_REGION")]
     NoRegion,
-    #[error("no node of the deployment serves {0}; see `meridian status`")]
-    NotServing(String),
+    #[error("cannot find an endpoint of {region}: {reason}")]
+    NoEndpoint { region: String, reason: String },
     #[error("`{0}` is a single-Region key, so it has no replicas to compare")]
     SingleRegion(String),
     #[error("the key is not in {0}; `aws kms describe-key` lists its Regions")]

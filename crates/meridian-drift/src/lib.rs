@@ -17,7 +17,7 @@ mod substitution;
 mod sync;
 
 pub use access::access_beyond;
-pub use api::ApiTarget;
+pub use api::{ApiTarget, RegionEndpoints};
 pub use comparison::KeyComparison;
 pub use diff::{DIFF_EXAMPLES, DiffArgs, diff};
 pub use error::Error;

@@ -14,6 +14,7 @@ use kms_risk::{
     forecast::{Forecast, Risk, if_lost},
 };
 use kms_types::Region;
+use meridian_drift::RegionEndpoints;
 use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
 
@@ -115,6 +116,9 @@ pub(super) async fn print_outlook(
     let facts = facts
         .inspect_err(|why| say_err!("Could not check the next loss: {}.", escape_text(why)))
         .ok()?;
+    if let Some(lost) = lost.filter(|it| facts.directory.voters.contains_key(*it)) {
+        say_err!("What follows holds only while {lost} is lost, and so not after a failback.");
+    }
     for (lost, forecast) in forecast(&facts, facts.regions.keys()) {
         let found = forecast
             .findings
@@ -130,17 +134,20 @@ pub(super) async fn print_outlook(
     Some(facts)
 }
 
-/// Returns the KMS endpoint of one node in each data Region that serves.
-pub(super) async fn api_urls(access: &Access) -> Result<BTreeMap<String, String>, OperatorError> {
-    let mut urls = BTreeMap::new();
-    for (region, mut serving) in serving::regions(access).await? {
-        if let Some(node) = serving.nodes.first_mut()
-            && !serving.is_witness
-        {
-            urls.insert(region.to_string(), read_page(node, None).await?.api_url);
-        }
-    }
-    Ok(urls)
+/// Returns the KMS endpoint of one node in each data Region.
+pub(super) async fn api_urls(access: &Access) -> Result<RegionEndpoints, OperatorError> {
+    let mut regions = serving::regions(access).await?;
+    regions.retain(|_, it| !it.is_witness);
+    let urls = regions.into_iter().map(async |(region, mut serving)| {
+        let url = match serving.nodes.first_mut() {
+            Some(node) => read_page(node, None)
+                .await
+                .map_err(|error| format!("{error}; use --endpoint instead of --operator")),
+            None => Err("none of its nodes serves; see `meridian status`".into()),
+        };
+        (region.to_string(), url.map(|facts| facts.api_url))
+    });
+    Ok(join_all(urls).await.into_iter().collect())
 }
 
 fn forecast<'a>(facts: &DeploymentFacts, lost: impl Iterator<Item = &'a Region>) -> Forecasts {
@@ -182,7 +189,10 @@ async fn collect(access: &Access, lost: Option<&Region>) -> Result<DeploymentFac
             Some(error) => error.to_string(),
             None if !serving.is_known && Some(region) != lost => "its addresses are unknown".into(),
             None => {
-                let why = "which is down or unreachable, and counts as lost";
+                let why = match Some(region) == lost {
+                    true => "which was not contacted, and counts as lost",
+                    false => "which is down or unreachable, and counts as lost",
+                };
                 facts.unchecked.insert(region.clone(), why.into());
                 continue;
             }

@@ -168,8 +168,10 @@ impl KeySource {
             endpoints.insert(None, configured.ok_or(ListError::NoEndpoint)?);
         }
         let mut default_regions = Vec::from_iter(endpoints.keys().flatten().cloned());
-        if default_regions.is_empty() {
-            default_regions.extend(environment.region()?);
+        if endpoints.contains_key(&None) {
+            let region = environment.region()?;
+            let region = region.filter(|it| !default_regions.contains(it));
+            default_regions.extend(region);
         }
         Ok(Self {
             endpoints,
