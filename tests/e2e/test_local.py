@@ -54,6 +54,13 @@ def test_start_waits_for_its_own_nodes_only_when_asked(binary, tmp_path):
         cluster.end()
 
 
+def test_a_request_rate_that_cannot_work_is_explained(small, monkeypatch):
+    monkeypatch.setenv("MERIDIAN_REQUEST_RATE", "Encrypt=1")
+    result = small.local("up", "--detach", "--regions", settings.REGIONS[0], "--nodes", 1, check=False)
+    assert result.returncode == 1
+    assert "symmetric_cryptography" in result.stderr and "needs MERIDIAN_REQUEST_RATES=aws" in result.stderr
+
+
 def test_a_second_up_is_refused_and_harmless(small):
     small.up()
     again = small.local("up", "--detach", check=False)

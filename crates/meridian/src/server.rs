@@ -322,6 +322,9 @@ fn override_settings(
             .per_second
             .insert(class.to_owned(), rate);
     }
+    if config.request_rates.mode == RateMode::Off && !config.request_rates.per_second.is_empty() {
+        tracing::warn!("the request rates are ignored: add `--request-rates aws`");
+    }
     config.aws_managed_services.extend(
         args.aws_managed_service
             .iter()

@@ -260,6 +260,7 @@ pub(super) async fn run(args: &UpArgs) -> Result<(), Error> {
     args.latency.check(&cluster)?;
     warn_if_large(cluster.data_regions().count());
     serving::warn_if_trusting(&cluster);
+    warn_if_rates_are_off();
     if args.detach {
         return detach(&dir, &cluster, age, args).await;
     }
@@ -271,6 +272,15 @@ pub(super) async fn run(args: &UpArgs) -> Result<(), Error> {
         Ok(())
     };
     result.and(wiped)
+}
+
+/// The nodes say so too, but only in their logs.
+fn warn_if_rates_are_off() {
+    let variable = |name| std::env::var_os(name).unwrap_or_default();
+    if !variable("MERIDIAN_REQUEST_RATE").is_empty() && variable("MERIDIAN_REQUEST_RATES") != "aws"
+    {
+        kms_os::say_err!("warning: MERIDIAN_REQUEST_RATE needs MERIDIAN_REQUEST_RATES=aws");
+    }
 }
 
 /// Whether the command made the cluster.
