@@ -254,7 +254,10 @@ fn times_are_read_and_shown() {
     assert_eq!(shown, ["250 ms", "20 s", "1.500 s"]);
 }
 
-const DOCUMENT: &str = include_str!("../../../../docs/test/drills.md");
+const DOCUMENT: &str = concat!(
+    include_str!("../../../../docs/test/drills.md"),
+    include_str!("../../../../docs/reference/drill-steps.md")
+);
 
 /// The steps in the first column of the document's tables.
 fn documented_steps() -> Vec<&'static str> {

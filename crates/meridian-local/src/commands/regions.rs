@@ -54,7 +54,7 @@ pub(super) const ADD_EXAMPLES: &str = "Examples:
   aws kms replicate-key --key-id \"$key\" --replica-region sa-east-1     (a new Region has no keys)";
 /// See [`ADD_EXAMPLES`].
 pub(super) const REMOVE_EXAMPLES: &str = "Examples:
-  meridian region promote sa-east-1 --in us-east-1     (its keys get another primary first)
+  meridian region promote --lost sa-east-1 --to us-east-1    (moves its keys first)
   meridian local remove-region sa-east-1               stops its nodes and deletes its data
   meridian local remove-region sa-east-1 --confirm sa-east-1     even if some keys exist only there
   meridian local remove-region sa-east-1 && meridian local add-region sa-east-1     recreates it empty";

@@ -233,7 +233,14 @@ fn default_candidate(access: &Access, lost: Option<&Region>) -> Option<Region> {
 fn print_keys(keys: &[PromotedKey], access_keys: &str) {
     match keys.len() {
         0..=MOST_LINES => keys.iter().for_each(print_key),
-        _ => print_failures(keys),
+        _ => {
+            // A failback needs this id.
+            let identity = keys
+                .iter()
+                .filter(|it| it.promoted && it.detail.contains("identity key"));
+            identity.for_each(print_key);
+            print_failures(keys);
+        }
     }
     say!(
         "{} keys, {} promoted",

@@ -252,7 +252,8 @@ fn print_directory(directory: &DirectoryView) {
         .filter(|(applies, _)| *applies)
         .for_each(|(_, note)| say!("    {note}"));
     if let Some(peer) = &directory.rolled_back_by {
-        say!("    this Region was rolled back, as {peer} detected, and does not serve: rebuild it");
+        say!("    this Region was rolled back, as {peer} detected, and does not serve");
+        say!("    stop its nodes, and run `meridian recover`");
     }
 }
 
