@@ -183,6 +183,14 @@ def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous
         key = kms.create_key(Description=text)["KeyMetadata"]["KeyId"]
         return key, text, kms.encrypt(KeyId=key, Plaintext=text.encode())["CiphertextBlob"]
 
+    def change_shared(_: int, number: int):
+        """Is in flight when nodes stop. It may fail while the other Region's only node is down."""
+        kms = clients[number % len(clients)]
+        key = kms.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]
+        kms.replicate_key(KeyId=key, ReplicaRegion=OTHER)
+        kms.rotate_key_on_demand(KeyId=key)
+        return key, kms.encrypt(KeyId=key, Plaintext=key.encode())["CiphertextBlob"]
+
     def replicate_rotate_and_move():
         kms = clients[len(shared) % len(clients)]
         metadata = kms.create_key(MultiRegion=True)["KeyMetadata"]
@@ -222,9 +230,17 @@ def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous
             assert kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == text.encode()
         for ciphertext, text in shared:
             assert all(kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == text for kms in (*clients, other))
+        assert shared_load.calls > shared_load.failed
+        for key, ciphertext in list(shared_load.noted):
+            wait_state(other, key)
+            wait_until(lambda key=key: other.list_key_rotations(KeyId=key)["Rotations"], f"{key} is rotated")
+            assert other.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == key.encode()
         assert_same_state(machines)
 
-    with Load(work, workers=len(clients), pause_s=0.25) as load:
+    with (
+        Load(work, workers=len(clients), pause_s=0.25) as load,
+        Load(change_shared, workers=1, tolerate=True, pause_s=0.1) as shared_load,
+    ):
         for _ in range(settings.rounds("upgrades", 1, 2)):
             roll(settings.BINARY)
             assert levels(machines)["level"] == level, "an upgrade does not raise the level by itself"

@@ -99,6 +99,21 @@ fn a_new_leader_pulls_only_what_it_has_missed() {
 }
 
 #[test]
+fn a_region_with_a_stalled_log_takes_a_bounded_number_of_pushes() {
+    let mut world = quiet(&["a", "b", "w"], 0);
+    world.stalled_log = Some(region("w"));
+    for _ in 0..1_100 {
+        touch(&mut world, "a", &key_id());
+        (0..3).for_each(|_| deliver_all(&mut world));
+    }
+    assert_eq!(world.committed_copies, 1_100 + 1_024);
+    world.stalled_log = None;
+    world.restart("w");
+    world.settle(3_000);
+    world.assert_converged();
+}
+
+#[test]
 fn different_tombstones_of_a_key_have_one_digest() {
     let mut world = quiet(&FIVE, 20);
     for (n, name) in (10..).zip(FIVE) {

@@ -410,6 +410,12 @@ impl World {
         if self.cut.contains(&(from.clone(), to.clone())) || !self.sites.contains_key(&to) {
             return;
         }
+        // As the driver does.
+        let machine = self.sites[&to].machine.as_ref();
+        if matches!(message, Message::Learn { .. }) && machine.is_some_and(|it| it.is_backlogged())
+        {
+            return;
+        }
         *self.delivered.entry(message.name()).or_default() += 1;
         if matches!(message, Message::Learn { .. } | Message::Records { .. }) {
             self.committed_copies += message.records().len();
