@@ -247,6 +247,13 @@ def test_the_key_commands_name_their_target_alike(cluster, env, key):
     run(env, "diff", key, "--data-dir", cluster.data_dir, "--endpoint", url, code=2)
 
 
+def test_all_searches_every_region_of_a_named_cluster(own_cluster, env):
+    key, flags = multi_region_key(own_cluster, OTHER), ["--data-dir", own_cluster.data_dir]
+    assert [it["key"] for it in run(env, "diff", "--all", "--json", *flags)["keys"]] == [key]
+    assert "--from" in run(env, "diff", key, *flags, code=1)
+    run(env, "diff", key, "--in", OTHER, *flags)
+
+
 def test_an_operator_directory_supplies_the_only_endpoints(env, tmp_path):
     with Production(tmp_path, {EAST: 1, WEST: 1}, scheduled_backups=False) as site:
         key, flags = site.create_key(EAST, WEST), ["--operator", site.operator]
@@ -256,6 +263,8 @@ def test_an_operator_directory_supplies_the_only_endpoints(env, tmp_path):
         sync(env, key, *flags)
         assert site.kms(WEST).list_resource_tags(KeyId=key)["Tags"]
         assert run(env | {"AWS_REGION": "sa-east-1"}, "diff", "--all", "--json", *flags)["searched"] == [WEST, EAST]
+        east = {"AWS_ENDPOINT_URL_KMS": site.kms(EAST).meta.endpoint_url, "AWS_CA_BUNDLE": site.bundle}
+        assert key in run(env | east, "list", "--in", WEST, *flags)
         site.kill(WEST)
         unchecked = run(env, "diff", "--all", "--json", *flags, code=1)["unchecked"]
         assert "none of its nodes serves" in unchecked[WEST]

@@ -85,9 +85,9 @@ impl KmsApi {
         }
         let configured = self.environment.region()?;
         let default = match &self.serving {
-            // The user's default Region need not be one of the named deployment.
+            // The user's default Region may be down, or not one of the named deployment.
             Some(serving) => configured
-                .filter(|it| serving.contains_key(it))
+                .filter(|it| serving.get(it).is_some_and(Result::is_ok))
                 .or_else(|| {
                     let first = serving.iter().min_by_key(|(_, url)| url.is_err());
                     first.map(|(region, _)| region.clone())

@@ -34,7 +34,8 @@ pub struct DiffArgs {
     all: bool,
     /// Look up keys in this Region, and compare the others with it [default: look up in the
     /// configured Region, and compare with the primary].
-    #[arg(long, visible_alias = "region", value_name = "REGION", value_parser = parse_region)]
+    #[arg(long, visible_aliases = ["region", "in"], value_name = "REGION")]
+    #[arg(value_parser = parse_region)]
     from: Option<String>,
     #[command(flatten)]
     api: ApiArgs,
@@ -63,7 +64,12 @@ pub async fn diff(
     let report = match &args.key {
         Some(name) => {
             let reader = SettingsReader::new(&api);
-            let key = reader.find(name, from).await?;
+            let key = reader.find(name, from).await.map_err(|error| match error {
+                Error::Call(error) if from.is_none() && !name.starts_with("arn:") => {
+                    Error::DefaultRegion(error)
+                }
+                error => error,
+            })?;
             DiffReport {
                 keys: vec![compare(&reader, &key, from, &[]).await?],
                 ..DiffReport::default()

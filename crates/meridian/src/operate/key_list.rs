@@ -24,6 +24,7 @@ use crate::{
     failure::Failure,
     operate::{
         audit::{Asked, Place},
+        forecast::api_urls,
         key_target::local_root,
         patience::patiently,
         query_error::ListError,
@@ -66,6 +67,7 @@ pub struct ListArgs {
 struct KeySource {
     endpoints: BTreeMap<Option<String>, String>,
     environment: AwsEnvironment,
+    credentials: Credentials,
     default_regions: Vec<String>,
 }
 
@@ -88,10 +90,10 @@ pub(super) async fn run(args: &ListArgs) -> Result<(), Failure> {
     };
     let clients = source.clients(&args.regions)?;
     let progress = "Reading keys, which takes one DescribeKey request for each.";
-    let results = patiently(join_all(clients.iter().map(list_region)), progress).await;
+    let mut results = patiently(join_all(clients.iter().map(list_region)), progress).await;
     // An operator directory has no KMS endpoint, so the AWS configuration has supplied one.
-    if args.endpoint.is_empty()
-        && !matches!(args.access, Target::Local(_))
+    let is_configured = args.endpoint.is_empty() && !matches!(args.access, Target::Local(_));
+    if is_configured
         && let Some((client, _)) = clients.iter().zip(&results).find(|(_, keys)| keys.is_ok())
         && let Err(why) = check_endpoint(client, &args.access).await
     {
@@ -101,6 +103,21 @@ pub(super) async fn run(args: &ListArgs) -> Result<(), Failure> {
             why,
         }
         .into());
+    }
+    // That endpoint usually serves one Region only. Without the others, the first errors stand.
+    if is_configured
+        && results.iter().any(Result::is_err)
+        && let Ok(access) = args.access.open()
+        && let Ok(urls) = api_urls(&access).await
+    {
+        for (client, result) in clients.iter().zip(&mut results).filter(|it| it.1.is_err()) {
+            if let Some(Ok(url)) = urls.get(client.region()) {
+                *result = list_region(&source.client(client.region(), url)?).await;
+            }
+        }
+    }
+    if is_configured && args.regions.is_empty() && !args.json {
+        kms_os::say_err!("Only your default Region is listed; --in names others.");
     }
     let mut keys = Vec::new();
     let mut errors = Vec::new();
@@ -146,11 +163,18 @@ async fn check_endpoint(client: &Client, target: &Target) -> Result<(), String> 
 
 impl KeySource {
     fn local(dir: &DataDir) -> Result<Self, Failure> {
-        let cluster = Cluster::open(dir)?;
+        let cluster = Cluster::open(dir).map_err(|error| {
+            Failure::Description(format!(
+                "{}; for any other KMS, pass --endpoint",
+                explain(&error)
+            ))
+        })?;
+        let environment = local_root(dir, &cluster)?;
         let regions = cluster.data_regions().map(|plan| plan.name.to_string());
         Ok(Self {
             endpoints: [(None, cluster.endpoint())].into(),
-            environment: local_root(dir, &cluster)?,
+            credentials: Credentials::new(environment.clone()),
+            environment,
             default_regions: regions.collect(),
         })
     }
@@ -175,6 +199,7 @@ impl KeySource {
         }
         Ok(Self {
             endpoints,
+            credentials: Credentials::new(environment.clone()),
             environment,
             default_regions,
         })
@@ -192,13 +217,14 @@ impl KeySource {
             [] => self.default_regions.clone(),
             named => named.iter().map(Region::to_string).collect(),
         };
-        let credentials = Credentials::new(self.environment.clone());
-        let open = |region: &String| {
-            let url = Some(self.endpoint(region)?.as_str());
-            let client = Client::open(&KMS, region, url, &self.environment, credentials.clone());
-            Ok(client?)
-        };
+        let open = |region: &String| self.client(region, self.endpoint(region)?);
         regions.iter().map(open).collect()
+    }
+
+    fn client(&self, region: &str, url: &str) -> Result<Client, ListError> {
+        let credentials = self.credentials.clone();
+        let client = Client::open(&KMS, region, Some(url), &self.environment, credentials);
+        Ok(client?)
     }
 }
 

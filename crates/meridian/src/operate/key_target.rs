@@ -32,7 +32,10 @@ impl<T: Args> WithTarget<T> {
         let mut target = ApiTarget::from(AwsEnvironment::of_process());
         if let Some(dir) = &self.data_dir {
             let dir = DataDir::new(dir)?;
-            target.environment = local_root(&dir, &Cluster::open(&dir)?)?;
+            let cluster = Cluster::open(&dir)?;
+            let regions = cluster.data_regions().map(|it| it.name.to_string());
+            target.serving = Some(regions.map(|it| (it, Ok(cluster.endpoint()))).collect());
+            target.environment = local_root(&dir, &cluster)?;
         } else if let Some(folder) = &self.operator {
             target.serving = Some(api_urls(&Access::of_directory(folder)?).await?);
             let bundle = folder.join("api-ca.pem");
@@ -54,6 +57,5 @@ pub(super) fn local_root(dir: &DataDir, cluster: &Cluster) -> Result<AwsEnvironm
         ("AWS_ACCESS_KEY_ID", root.access_key_id),
         ("AWS_SECRET_ACCESS_KEY", root.secret_access_key),
     ])
-    .with([("AWS_ENDPOINT_URL_KMS", cluster.endpoint())])
     .with(region.map(|it| ("AWS_REGION", it.name.as_str()))))
 }
