@@ -97,8 +97,9 @@ pub(super) fn admit(
         && destination.is_for_emulator
     {
         let message = format!(
-            "Meridian needs an emulator for {service}. List it in SERVICES for the container, or \
-             pass --emulator moto_server to `meridian local up`."
+            "Meridian needs an emulator for {service}. List it in SERVICES for the container, set \
+             MERIDIAN_EMULATOR=moto_server for `meridian local emulate`, or pass --emulator \
+             moto_server to `meridian local up`."
         );
         return Err(refuse(Error::api(501, "NotImplemented", message)));
     }

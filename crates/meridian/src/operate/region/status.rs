@@ -139,6 +139,8 @@ fn print_report(
             "  identities  home {home}  changes {}  lag {lag}",
             view.identity.sequence
         );
+    } else if !view.domain_keys.is_empty() {
+        say!("  identities  not synchronized: this Region knows of no identity home yet");
     }
     if !view.root_key_tokens.is_empty() {
         say!(
