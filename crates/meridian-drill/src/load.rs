@@ -111,6 +111,8 @@ async fn drive(client: Arc<HomeClient>, rate: u32, seed: u64, stop: Cancellation
 /// Everything about one operation that chance decides, drawn in order, so that a seed repeats the
 /// choices.
 struct Draw {
+    /// Taken before the key is chosen, because the key may be lost with its Region.
+    at: Instant,
     key: DrillKey,
     plaintext: Vec<u8>,
     context: Value,
@@ -131,6 +133,7 @@ struct HomeClient {
 
 impl HomeClient {
     fn draw(&self, rng: &mut StdRng) -> Option<Draw> {
+        let at = Instant::now();
         let single = rng.random_bool(SINGLE_REGION_SHARE);
         let usable =
             |key: &DrillKey| key.multi_region != single && key.regions.contains(&self.home);
@@ -142,6 +145,7 @@ impl HomeClient {
         let context =
             json!({ "drill": self.drill, "number": rng.random_range(0..1_000_000).to_string() });
         Some(Draw {
+            at,
             key,
             plaintext,
             context,
@@ -181,7 +185,7 @@ impl HomeClient {
                     break;
                 }
                 Err(error) => {
-                    self.judge(&region, "Encrypt", &error, &draw.key.id);
+                    self.judge(&region, "Encrypt", &error, &draw.key.id, draw.at);
                     errors.push((region, error.code));
                 }
             }
@@ -249,7 +253,7 @@ impl HomeClient {
                     return observer.record(kind, &self.home, began, Some(region), errors);
                 }
                 Err(Unopened::Call(error)) => {
-                    self.judge(region, "Decrypt", &error, &sealed.key);
+                    self.judge(region, "Decrypt", &error, &sealed.key, began);
                     errors.push((region.clone(), error.code));
                 }
                 Err(Unopened::WrongPlaintext) => {
@@ -264,11 +268,18 @@ impl HomeClient {
     }
 
     /// A Region may be away; it may not deny what it must be able to do.
-    fn judge(&self, region: &Region, operation: &str, error: &CallFailure, key: &str) {
+    fn judge(
+        &self,
+        region: &Region,
+        operation: &str,
+        error: &CallFailure,
+        key: &str,
+        began: Instant,
+    ) {
         // An SDK repeats this one, and so it counts as transient. But whoever is called here is a
         // member and must hold the material already (C1).
         let denied = !is_transient(error) || error.code == "KeyUnavailableException";
-        if denied && !self.callers.observer.is_stale(region) {
+        if denied && !self.callers.observer.was_stale_since(region, began) {
             self.callers.observer.violation(format!(
                 "{operation} under `{key}` in {region} was refused: {error}"
             ));

@@ -81,6 +81,8 @@ struct Seen {
     violations: Vec<String>,
     /// Regions on an earlier state of their disks: what they say proves nothing.
     stale: BTreeSet<Region>,
+    /// When each Region last stopped being stale.
+    stale_until: BTreeMap<Region, Instant>,
 }
 
 /// Collects what is seen, from many tasks at once.
@@ -322,8 +324,8 @@ impl Observer {
     /// From now on `region` is a new one, and can do again what every Region can. What it alone
     /// could open is gone: how many ciphertexts that were.
     pub fn rebuilt(&self, region: &Region) -> usize {
+        self.came_back(region);
         let mut seen = self.seen();
-        seen.stale.remove(region);
         let before = seen.sealed.len();
         seen.sealed
             .retain(|sealed| sealed.multi_region || sealed.region != *region);
@@ -332,7 +334,17 @@ impl Observer {
 
     /// From now on `region` has everything again that it had.
     pub fn came_back(&self, region: &Region) {
-        self.seen().stale.remove(region);
+        let mut seen = self.seen();
+        if seen.stale.remove(region) {
+            seen.stale_until.insert(region.clone(), Instant::now());
+        }
+    }
+
+    /// Returns whether `region` was stale at any time since `began`. A request can be chosen and
+    /// refused before a Region is rebuilt, and be judged afterwards.
+    pub fn was_stale_since(&self, region: &Region, began: Instant) -> bool {
+        let seen = self.seen();
+        seen.stale.contains(region) || seen.stale_until.get(region) >= Some(&began)
     }
 
     /// True if it does.
@@ -428,6 +440,21 @@ mod tests {
 
     fn gap(times: &[u64], from_ms: u64, to_ms: u64) -> u64 {
         longest_gap(times.to_vec(), from_ms, to_ms).ms()
+    }
+
+    #[test]
+    fn a_rebuilt_region_answers_only_for_requests_that_began_afterwards() {
+        let observer = Observer::default();
+        let region: Region = "eu-west-1".parse().unwrap();
+        let earlier = Instant::now();
+        observer.came_back(&region);
+        assert!(!observer.was_stale_since(&region, earlier));
+        observer.went_back(&region);
+        assert!(observer.was_stale_since(&region, earlier));
+        observer.rebuilt(&region);
+        assert!(observer.was_stale_since(&region, earlier));
+        let later = Instant::now() + Duration::from_millis(1);
+        assert!(!observer.was_stale_since(&region, later));
     }
 
     #[test]
