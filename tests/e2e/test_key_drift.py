@@ -252,6 +252,8 @@ def test_all_searches_every_region_of_a_named_cluster(own_cluster, env):
     assert [it["key"] for it in run(env, "diff", "--all", "--json", *flags)["keys"]] == [key]
     assert "--from" in run(env, "diff", key, *flags, code=1)
     run(env, "diff", key, "--in", OTHER, *flags)
+    own_cluster.local("down")
+    assert "local up" in run(env, "sync", "--all", "--from", OTHER, "--plan", *flags, code=1)
 
 
 def test_an_operator_directory_supplies_the_only_endpoints(env, tmp_path):

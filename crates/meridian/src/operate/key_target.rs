@@ -33,6 +33,8 @@ impl<T: Args> WithTarget<T> {
         if let Some(dir) = &self.data_dir {
             let dir = DataDir::new(dir)?;
             let cluster = Cluster::open(&dir)?;
+            // The port of a stopped cluster may belong to another, with the same credentials.
+            meridian_local::control::report(&dir).await?;
             let regions = cluster.data_regions().map(|it| it.name.to_string());
             target.serving = Some(regions.map(|it| (it, Ok(cluster.endpoint()))).collect());
             target.environment = local_root(&dir, &cluster)?;
