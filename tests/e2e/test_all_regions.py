@@ -36,6 +36,7 @@ def test_the_status_of_17_regions_fits_a_terminal(binary, tmp_path, few_open_fil
             return text.count("to 15 of 16 peers") == text.count("  to sa-east-1") == 16
 
         wait_until(names_only_the_lost_peer, "`region status` sums up the peers that are in sync", every_s=1)
-        assert "16 of 16" not in cluster.local("status", check=False).stdout
+        overview = cluster.local("status", check=False).stdout
+        assert "15 of 16" in overview and "16 of 16" not in overview
     finally:
         cluster.end()

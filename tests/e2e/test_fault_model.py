@@ -128,8 +128,9 @@ def test_the_samples_have_every_option_of_the_command_line(cluster):
     for fault in set(known) - {"latency"}:
         flags = set(re.findall(r"^ {2,6}--([a-z-]+)", meridian("local", fault, "--help").stdout, re.MULTILINE))
         sampled = {name for sample in SAMPLES if sample["fault"] == fault for name in sample["options"]}
-        # These say how the command runs, and are no part of the fault.
-        assert flags - {"data-dir", "json", "log", "log-format", "wait"} == sampled, fault
+        if fault == "start":
+            flags.remove("wait")  # It says when the command returns, and is no part of the fault.
+        assert flags - {"data-dir", "json", "log", "log-format"} == sampled, fault
 
 
 @pytest.mark.parametrize(

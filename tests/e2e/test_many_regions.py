@@ -5,7 +5,6 @@ kms-region/tests/protocol/spreading.rs tests the protocol, and the queue has its
 import contextlib
 import json
 import os
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -14,12 +13,8 @@ from harness import clients
 from harness.clients import refused, wait_primary, wait_state
 from harness.cluster import Cluster, wait_until
 from harness.fixtures import serve
-from harness.judging import require, until_judged
-from harness.production import outcome
 from harness.traffic import Traffic
 
-# A waiting call gives up on a key that makes no progress for this long.
-STALL_S = 3
 HOME = "us-east-1"
 REGIONS = [
     HOME,
@@ -79,10 +74,6 @@ def test_parallel_changes_of_one_key_succeed_on_all_nodes_without_retries(small)
 
 
 def test_a_waiting_call_is_authorized_when_its_turn_comes(small):
-    until_judged(lambda: deny_a_waiting_call(small))
-
-
-def deny_a_waiting_call(small):
     kms = clients.node(small, HOME, 1)
     key = new_key(kms)
     policy = json.loads(kms.get_key_policy(KeyId=key)["Policy"])
@@ -94,16 +85,13 @@ def deny_a_waiting_call(small):
             calls = [pool.submit(kms.enable_key_rotation, KeyId=key) for _ in range(2)]
             first = wait_until(lambda: next((call for call in calls if call.done()), None), "a call gives up")
             assert "nothing was changed" in str(refused(first.result, "DependencyTimeoutException"))
-            began = time.monotonic()
             waiting = pool.submit(kms.replicate_key, KeyId=key, ReplicaRegion=REGIONS[1])
             with pytest.raises(TimeoutError):
                 waiting.result(timeout=0.2)
             kms.put_key_policy(KeyId=key, Policy=json.dumps(policy))
         finally:
             small.resume(REGIONS[1])
-        code = outcome(waiting.result)
-    is_too_slow = code == "DependencyTimeoutException" and time.monotonic() - began >= STALL_S
-    require(code == "AccessDeniedException", f"it is denied, not {code}", excuse=is_too_slow and "it gave up first")
+        refused(waiting.result, "AccessDeniedException")
 
 
 @pytest.fixture
