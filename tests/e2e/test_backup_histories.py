@@ -130,7 +130,8 @@ def test_a_deployment_that_shares_the_location_deletes_nothing_and_raises_an_ala
     assert theirs <= names(folder)
     assert f"{len(theirs)} backup files" in staging.alarm("another history")
     assert staging.metric("meridian_backup_foreign_files") == len(theirs)
-    assert staging.manual_backup(folder, "--keep", "1")["removed"] == 0
+    taken = staging.manual_backup(folder, "--keep", "1")
+    assert (taken["removed"], taken["lacks_settings"]) == (0, False)
     staging.manual_backup(single)
     assert [path.read_bytes() for path in tmp_path.glob("nightly.backup.replaced-*")] == [nightly]
     assert histories(staging.verify(folder)).keys() == {0, 1}

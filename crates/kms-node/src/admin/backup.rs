@@ -26,7 +26,11 @@ impl Admin {
         let recipients = self.recipients(request.recipients)?;
         let unconfirmed = |error| AdminError::Unavailable(format!("cannot take a backup: {error}"));
         self.access_keys.wait_for_configured_secrets().await;
-        self.startup_records.wait_for_profile().await;
+        // No error, because a Region that cannot write needs a backup of its keys all the more.
+        let lacks_settings = !self.startup_records.wait_for_profile().await;
+        if lacks_settings {
+            tracing::warn!("the backup lacks the node's current settings");
+        }
         // Whatever was acknowledged before the command is in it.
         self.group.read_view().await.map_err(unconfirmed)?;
         let applied = self.group.applied();
@@ -35,7 +39,8 @@ impl Admin {
             UnfitState::NotBootstrapped => AdminError::Unavailable(error.to_string()),
             UnfitState::Excluded => AdminError::Refused(error.to_string()),
         })?;
-        let continued = manual::continued_positions(&applied.state, request.earlier_positions);
+        let continued_positions =
+            manual::continued_positions(&applied.state, request.earlier_positions);
         let domain_keys = backup::domain_keys(&self.access_keys.keyring, &applied.state);
         let source = Source {
             signer: backup::signature::signer(&applied.state, self.certificates.tls.now()),
@@ -48,7 +53,12 @@ impl Admin {
         let (parts, receiver) = mpsc::channel(PARTS_AHEAD);
         // The state is one version that later entries do not change: nobody waits for this.
         tokio::task::spawn_blocking(move || {
-            let mut out = PartWriter::new(parts, continued);
+            let next = pb::BackupPart {
+                continued_positions,
+                lacks_settings,
+                ..Default::default()
+            };
+            let mut out = PartWriter { parts, next };
             let written = source.write(&mut OsEntropy, &mut out);
             out.end(written.map(drop));
         });
@@ -104,25 +114,14 @@ impl Admin {
 /// Hands on what is written to it, in parts of a size that a message carries.
 struct PartWriter {
     parts: mpsc::Sender<Reply<pb::BackupPart>>,
-    content: Vec<u8>,
-    /// Sent with the first part.
-    continued_positions: Vec<Vec<u8>>,
+    next: pb::BackupPart,
 }
 
 impl PartWriter {
-    fn new(parts: mpsc::Sender<Reply<pb::BackupPart>>, continued_positions: Vec<Vec<u8>>) -> Self {
-        Self {
-            parts,
-            content: Vec::new(),
-            continued_positions,
-        }
-    }
-
     fn send(&mut self, is_last: bool) -> io::Result<()> {
         let part = pb::BackupPart {
-            content: std::mem::take(&mut self.content),
             is_last,
-            continued_positions: std::mem::take(&mut self.continued_positions),
+            ..std::mem::take(&mut self.next)
         };
         // Nobody waits for the rest any more.
         let gone = |_| io::Error::from(io::ErrorKind::BrokenPipe);
@@ -143,8 +142,8 @@ impl PartWriter {
 
 impl Write for PartWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.content.extend_from_slice(bytes);
-        if self.content.len() >= PART_BYTES {
+        self.next.content.extend_from_slice(bytes);
+        if self.next.content.len() >= PART_BYTES {
             self.send(false)?;
         }
         Ok(bytes.len())
@@ -152,5 +151,26 @@ impl Write for PartWriter {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_part_says_that_settings_are_missing() {
+        let (parts, mut receiver) = mpsc::channel(PARTS_AHEAD);
+        let next = pb::BackupPart {
+            lacks_settings: true,
+            ..Default::default()
+        };
+        let mut out = PartWriter { parts, next };
+        out.write_all(&vec![0; PART_BYTES]).unwrap();
+        out.write_all(b"end").unwrap();
+        out.end(Ok(()));
+        let sent = std::iter::from_fn(|| receiver.blocking_recv()).map(Result::unwrap);
+        let sent = Vec::from_iter(sent.map(|it| (it.content.len(), it.lacks_settings, it.is_last)));
+        assert_eq!(sent, [(PART_BYTES, true, false), (3, false, true)]);
     }
 }

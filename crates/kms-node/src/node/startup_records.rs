@@ -70,16 +70,17 @@ impl StartupRecords {
     }
 
     /// A backup calls this first. Right after a start it would lack the settings, or have old ones.
-    pub(crate) async fn wait_for_profile(&self) {
+    /// Returns whether they are recorded.
+    pub(crate) async fn wait_for_profile(&self) -> bool {
         let is_recorded = |state: &State| {
             // A follower's settings may differ from those that its leader records.
             self.unrecorded_profile(state).is_none()
                 || !self.group.is_leader() && state.running_since().is_some()
         };
-        if let Err(error) = self.group.wait_until(is_recorded, PROFILE_WAIT).await {
-            // The keys matter more, and `recover` can take settings from the kit.
-            tracing::warn!(%error, "the backup lacks the node's current settings");
-        }
+        self.group
+            .wait_until(is_recorded, PROFILE_WAIT)
+            .await
+            .is_ok()
     }
 
     /// Returns `false` if it has to be repeated.

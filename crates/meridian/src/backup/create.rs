@@ -61,6 +61,7 @@ struct Taken {
     bytes: u64,
     /// How many older ones had to go.
     removed: usize,
+    lacks_settings: bool,
 }
 
 pub(super) async fn run(args: &CreateArgs) -> Result<(), Failure> {
@@ -69,25 +70,41 @@ pub(super) async fn run(args: &CreateArgs) -> Result<(), Failure> {
         about,
         bytes,
         removed,
+        lacks_settings,
     } = match &args.output {
         Location::Folder(path) if !path.is_dir() => to_file(args, path).await?,
         place => to_archive(args, aws::open(place.clone())?).await?,
     };
+    if lacks_settings {
+        kms_os::say_err!(
+            "warning: this backup has the keys, but not the nodes' current settings, which the \
+             Region has not recorded yet. Take another when `meridian status` is healthy"
+        );
+    }
     match args.json {
         true => say!(
             "{}",
-            json!({ "file": file, "removed": removed, "bytes": bytes, "about": describe(&about) })
+            json!({
+                "file": file, "removed": removed, "bytes": bytes, "about": describe(&about),
+                "lacks_settings": lacks_settings,
+            })
         ),
         false => say!("`{file}`, {} KiB: {}", bytes.div_ceil(1024), text(&about)),
     }
     Ok(())
 }
 
-/// Requests a backup. Returns its parts, and those of `earlier_positions` that it continues.
+/// What the leader says about a backup in its first part.
+struct BackupNotes {
+    /// Those of `earlier_positions` that it continues.
+    continued_positions: Vec<Vec<u8>>,
+    lacks_settings: bool,
+}
+
 async fn request(
     args: &CreateArgs,
     earlier_positions: Vec<Vec<u8>>,
-) -> Result<(BackupParts, Vec<Vec<u8>>), Failure> {
+) -> Result<(BackupParts, BackupNotes), Failure> {
     let access = args.access.open()?;
     let usual = access
         .backup_recipient()
@@ -107,8 +124,11 @@ async fn request(
     };
     let mut parts = leader.backup(request).await?;
     let mut first = next(&mut parts).await?;
-    let continued = std::mem::take(&mut first.continued_positions);
-    Ok((stream::iter([Ok(first)]).chain(parts).boxed(), continued))
+    let notes = BackupNotes {
+        continued_positions: std::mem::take(&mut first.continued_positions),
+        lacks_settings: first.lacks_settings,
+    };
+    Ok((stream::iter([Ok(first)]).chain(parts).boxed(), notes))
 }
 
 async fn to_archive(args: &CreateArgs, archive: Archive) -> Result<Taken, Failure> {
@@ -118,15 +138,15 @@ async fn to_archive(args: &CreateArgs, archive: Archive) -> Result<Taken, Failur
     };
     let positions = earlier.iter().flat_map(EarlierBackups::positions);
     let positions: Vec<Vec<u8>> = positions.collect();
-    let (backup, (name, bytes)) = loop {
-        let (parts, continued_positions) = request(args, positions.clone()).await?;
+    let (backup, (name, bytes), lacks_settings) = loop {
+        let (parts, notes) = request(args, positions.clone()).await?;
         let received = Received::begin(parts, progress()).await?;
         let backup = ManualBackup {
             about: received.about.clone(),
-            continued_positions,
+            continued_positions: notes.continued_positions,
         };
         match backup.store(&archive, received).await? {
-            Some(stored) => break (backup, stored),
+            Some(stored) => break (backup, stored, notes.lacks_settings),
             None => kms_os::say_err!("another backup took the same name first; starting again"),
         }
     };
@@ -147,17 +167,18 @@ async fn to_archive(args: &CreateArgs, archive: Archive) -> Result<Taken, Failur
         about: backup.about,
         bytes,
         removed,
+        lacks_settings,
     })
 }
 
 async fn to_file(args: &CreateArgs, path: &Path) -> Result<Taken, Failure> {
     let earlier = read_about(path).ok();
     let positions = earlier.iter().filter_map(encoded_position);
-    let (parts, continued_positions) = request(args, positions.collect()).await?;
+    let (parts, notes) = request(args, positions.collect()).await?;
     let (file, bytes) = receive(parts, path, progress()).await?;
     let backup = ManualBackup {
         about: read_about(file.temporary_path())?,
-        continued_positions,
+        continued_positions: notes.continued_positions,
     };
     // Another command may have written the file since this one began.
     if !read_about(path).is_ok_and(|present| backup.continues(&present)) {
@@ -169,6 +190,7 @@ async fn to_file(args: &CreateArgs, path: &Path) -> Result<Taken, Failure> {
         about: backup.about,
         bytes,
         removed: 0,
+        lacks_settings: notes.lacks_settings,
     })
 }
 
