@@ -41,9 +41,13 @@ impl Judgement {
         } = worst;
         let all = counted(ciphertexts, "ciphertext");
         let lost = names(&worst.lost);
+        let others = match worst.obstacles.len() {
+            0 | 1 => String::new(),
+            count => format!("; and {}", counted(count - 1, "other cause")),
+        };
         let mut sentence = match worst.obstacles.first() {
             Some(cause) => format!(
-                "{unreadable} of your {all} would be unreadable without {lost} ({})",
+                "{unreadable} of your {all} would be unreadable without {lost} ({}{others})",
                 cause.detail
             ),
             None if ciphertexts == 0 => {

@@ -497,6 +497,23 @@ fn the_limit_does_not_excuse_older_records_without_a_copy() {
 }
 
 #[test]
+fn the_headline_does_not_blame_one_key_for_the_data_of_several() {
+    let service = fixed(Failover::AtOnce, Keys::Twins);
+    let mut run = Simulation::run(service, Vec::new(), true);
+    assert!(
+        !run.judge(service, true)
+            .summary
+            .concat()
+            .contains("other cause")
+    );
+    for obstacle in run.evidence.data.items[0].elsewhere.values_mut().flatten() {
+        obstacle.detail = "another key".into();
+    }
+    let headline = run.judge(service, true).summary.concat();
+    assert!(headline.contains("; and 1 other cause)"), "{headline}");
+}
+
+#[test]
 fn a_missing_alias_makes_data_unreadable_if_the_service_decrypts_by_it() {
     let service = fixed(Failover::AtOnce, Keys::NoAlias);
     let mut run = Simulation::run(service, Vec::new(), true);
