@@ -286,6 +286,6 @@ fn print_peer(peer: &PeerView) {
     }
     if let Some(why) = &peer.last_refusal {
         let count: u64 = peer.refused.values().sum();
-        say!("    {count} messages refused, the last at {why}");
+        say!("    earlier messages refused: {count}, the last at {why}");
     }
 }
