@@ -254,6 +254,10 @@ def test_all_searches_every_region_of_a_named_cluster(own_cluster, env):
     run(env, "diff", key, "--in", OTHER, *flags)
     own_cluster.local("down")
     assert "local up" in run(env, "sync", "--all", "--from", OTHER, "--plan", *flags, code=1)
+    listed = meridian("key", "list", "--json", *flags, env=env, check=False)
+    answer = json.loads(listed.stdout)
+    assert (listed.returncode, answer["complete"], answer["keys"]) == (1, False, [])
+    assert "local up" in answer["errors"][0]
 
 
 def test_an_operator_directory_supplies_the_only_endpoints(env, tmp_path):
@@ -267,7 +271,10 @@ def test_an_operator_directory_supplies_the_only_endpoints(env, tmp_path):
         assert run(env | {"AWS_REGION": "sa-east-1"}, "diff", "--all", "--json", *flags)["searched"] == [WEST, EAST]
         east = {"AWS_ENDPOINT_URL_KMS": site.kms(EAST).meta.endpoint_url, "AWS_CA_BUNDLE": site.bundle}
         assert key in run(env | east, "list", "--in", WEST, *flags)
+        assert run(env | east, "list", "--json", *flags)["regions"] == [EAST]
+        assert key in run(env | east | {"AWS_CA_BUNDLE": ""}, "list", "--in", WEST, *flags)
         site.kill(WEST)
+        assert "none of its nodes serves" in run(env | east, "list", "--in", WEST, *flags, code=1)
         unchecked = run(env, "diff", "--all", "--json", *flags, code=1)["unchecked"]
         assert "none of its nodes serves" in unchecked[WEST]
 

@@ -19,11 +19,11 @@ pub enum Error {
     Unreadable { region: String, reason: String },
     #[error("the Regions differ; `meridian key sync KEY --from REGION` shows how to align them")]
     Different,
-    #[error("cannot find the key in the default Region (--from names another)")]
+    #[error("cannot read the key in the default Region (--from names another)")]
     DefaultRegion(#[source] Box<CallError>),
     #[error(
-        "some keys or Regions could not be checked. If Regions have separate endpoints, the \
-         command needs --operator DIR, or --endpoint REGION=URL for each"
+        "some keys or Regions could not be checked. If a request went to another Region's \
+         endpoint, pass --endpoint REGION=URL for each, or --operator DIR"
     )]
     Unchecked,
     #[error("a grant that should be withdrawn still works; see the skipped differences")]

@@ -25,7 +25,7 @@ use crate::{
     operate::{
         audit::{Asked, Place},
         forecast::api_urls,
-        key_target::local_root,
+        key_target::{api_bundle, local_root},
         patience::patiently,
         query_error::ListError,
         target::Target,
@@ -84,13 +84,23 @@ struct ListedKey {
 }
 
 pub(super) async fn run(args: &ListArgs) -> Result<(), Failure> {
-    let source = match (args.endpoint.as_slice(), &args.access) {
+    let mut source = match (args.endpoint.as_slice(), &args.access) {
         ([], Target::Local(dir)) => KeySource::local(&dir.data_dir()?)?,
         (named, _) => KeySource::configured(named)?,
     };
     let clients = source.clients(&args.regions)?;
+    // The port of a stopped cluster may belong to another, with the same credentials.
+    if let ([], Target::Local(dir)) = (args.endpoint.as_slice(), &args.access)
+        && let Err(error) = meridian_local::control::report(&dir.data_dir()?).await
+    {
+        let errors = clients
+            .iter()
+            .map(|it| format!("{}: {}", it.region(), explain(&error)));
+        return report(args, &clients, Vec::new(), &Vec::from_iter(errors));
+    }
     let progress = "Reading keys, which takes one DescribeKey request for each.";
-    let mut results = patiently(join_all(clients.iter().map(list_region)), progress).await;
+    let list = async |client: &Client| list_region(client).await.map_err(|error| explain(&error));
+    let mut results = patiently(join_all(clients.iter().map(&list)), progress).await;
     // An operator directory has no KMS endpoint, so the AWS configuration has supplied one.
     let is_configured = args.endpoint.is_empty() && !matches!(args.access, Target::Local(_));
     if is_configured
@@ -110,9 +120,19 @@ pub(super) async fn run(args: &ListArgs) -> Result<(), Failure> {
         && let Ok(access) = args.access.open()
         && let Ok(urls) = api_urls(&access).await
     {
-        for (client, result) in clients.iter().zip(&mut results).filter(|it| it.1.is_err()) {
-            if let Some(Ok(url)) = urls.get(client.region()) {
-                *result = list_region(&source.client(client.region(), url)?).await;
+        let bundle = access
+            .folder()
+            .and_then(|it| api_bundle(it, &source.environment));
+        source.environment = source
+            .environment
+            .with(bundle.map(|it| ("AWS_CA_BUNDLE", it)));
+        for (client, result) in clients.iter().zip(&mut results) {
+            if let (Err(first), Some(url)) = (&result, urls.get(client.region())) {
+                let second = match url {
+                    Ok(url) => list(&source.client(client.region(), url)?).await,
+                    Err(why) => Err(why.clone()),
+                };
+                *result = second.map_err(|why| format!("{first}. At its own endpoint: {why}"));
             }
         }
     }
@@ -124,13 +144,24 @@ pub(super) async fn run(args: &ListArgs) -> Result<(), Failure> {
     for (client, result) in clients.iter().zip(results) {
         match result {
             Ok(listed) => keys.extend(listed),
-            Err(error) => errors.push(format!("{}: {}", client.region(), explain(&error))),
+            Err(error) => errors.push(format!("{}: {error}", client.region())),
         }
     }
+    report(args, &clients, keys, &errors)
+}
+
+fn report(
+    args: &ListArgs,
+    clients: &[Client],
+    mut keys: Vec<ListedKey>,
+    errors: &[String],
+) -> Result<(), Failure> {
     keys.retain(|key| !args.stopped || key.stopped != Some(false));
     let is_complete = errors.is_empty() && keys.iter().all(|key| key.error.is_none());
-    let answer = json!({ "keys": keys, "errors": errors, "complete": is_complete });
-    say::answer(args.json, &answer, || print(&keys, &errors));
+    let regions = Vec::from_iter(clients.iter().map(Client::region));
+    let answer =
+        json!({ "keys": keys, "regions": regions, "errors": errors, "complete": is_complete });
+    say::answer(args.json, &answer, || print(&keys, errors));
     match is_complete {
         true => Ok(()),
         false => Err(ListError::Incomplete.into()),

@@ -8,7 +8,7 @@ use meridian_local::{
     credentials::root_credential,
     layout::{Cluster, DataDir},
 };
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::forecast::api_urls;
 use crate::failure::Failure;
@@ -40,12 +40,10 @@ impl<T: Args> WithTarget<T> {
             target.environment = local_root(&dir, &cluster)?;
         } else if let Some(folder) = &self.operator {
             target.serving = Some(api_urls(&Access::of_directory(folder)?).await?);
-            let bundle = folder.join("api-ca.pem");
-            if bundle.exists() && target.environment.get("AWS_CA_BUNDLE").is_none() {
-                target.environment = target
-                    .environment
-                    .with([("AWS_CA_BUNDLE", bundle.to_string_lossy())]);
-            }
+            let bundle = api_bundle(folder, &target.environment);
+            target.environment = target
+                .environment
+                .with(bundle.map(|it| ("AWS_CA_BUNDLE", it)));
         }
         Ok(target)
     }
@@ -60,4 +58,11 @@ pub(super) fn local_root(dir: &DataDir, cluster: &Cluster) -> Result<AwsEnvironm
         ("AWS_SECRET_ACCESS_KEY", root.secret_access_key),
     ])
     .with(region.map(|it| ("AWS_REGION", it.name.as_str()))))
+}
+
+/// Returns the CA bundle of an operator directory, unless the user has chosen one.
+pub(super) fn api_bundle(folder: &Path, environment: &AwsEnvironment) -> Option<String> {
+    let bundle = folder.join("api-ca.pem");
+    (bundle.exists() && environment.get("AWS_CA_BUNDLE").is_none())
+        .then(|| bundle.display().to_string())
 }

@@ -13,6 +13,7 @@ use shell_words::quote;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ForecastArgs, Forecasts};
+use crate::operate::key_target::api_bundle;
 
 /// A default profile is often one for AWS, so it is used only if the operator names it.
 const CREDENTIAL_VARIABLES: [&str; 3] = [
@@ -54,14 +55,11 @@ pub(super) async fn compare(
             failed: Vec::new(),
         };
     }
-    let bundle = access.folder().map(|it| it.join("api-ca.pem"));
-    let bundle = bundle.filter(|it| {
-        it.exists() && args.endpoint.is_empty() && environment.get("AWS_CA_BUNDLE").is_none()
-    });
+    let folder = access.folder().filter(|_| args.endpoint.is_empty());
     let target = ApiTarget {
         args,
         facts,
-        bundle: bundle.map(|it| it.display().to_string()),
+        bundle: folder.and_then(|it| api_bundle(it, &environment)),
     };
     let endpoints = facts
         .regions
