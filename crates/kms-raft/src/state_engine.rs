@@ -149,15 +149,24 @@ impl StateTree for SledTree {
                 None => batch.remove(key),
             }
         }
-        Ok(self.tree.apply_batch(batch)?)
+        self.tree.apply_batch(batch)?;
+        release_garbage();
+        Ok(())
     }
 
     /// Flushes sled, then fsyncs its files: without the second step acknowledged batches were lost
     /// in 30 of 32 power cuts (docs/adr/0002-storage.md).
     fn sync(&self) -> io::Result<()> {
         self.db.flush()?;
+        release_garbage();
         sync_tree(&self.dir)
     }
+}
+
+/// sled frees memory through a list in each thread, which is collected only when it is full. Our
+/// threads call sled so rarely that each would keep dozens of 512 KiB write buffers for hours.
+fn release_garbage() {
+    sled::crossbeam_pin().flush();
 }
 
 fn sync_tree(dir: &Path) -> io::Result<()> {
@@ -177,5 +186,40 @@ fn sync_file(path: &Path) -> io::Result<()> {
         Ok(file) => file.sync_all(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{sync::mpsc, thread, time::Duration};
+
+    /// Returns whether another thread can free what this one had retired before `call`.
+    fn releases_garbage(call: impl FnOnce(&dyn StateTree) -> io::Result<()>) -> bool {
+        let dir = tempfile::tempdir().unwrap();
+        let tree = Sled.open(&dir.path().join("state"), &mut drop).unwrap();
+        let (freed, is_freed) = mpsc::channel();
+        // With an empty list, one call cannot fill it.
+        sled::crossbeam_pin().flush();
+        sled::crossbeam_pin().defer(move || freed.send(()));
+        call(&*tree).unwrap();
+        let collector = thread::spawn(move || {
+            (0..3_000).any(|_| {
+                sled::crossbeam_pin().flush();
+                is_freed.recv_timeout(Duration::from_millis(10)).is_ok()
+            })
+        });
+        collector.join().unwrap()
+    }
+
+    #[test]
+    fn a_thread_keeps_no_garbage_after_a_sync() {
+        assert!(releases_garbage(|tree| tree.sync()));
+    }
+
+    #[test]
+    fn a_thread_keeps_no_garbage_after_a_batch() {
+        let batch = StateBatch::from([(vec![1], Some(vec![2]))]);
+        assert!(releases_garbage(|tree| tree.apply(batch)));
     }
 }
