@@ -340,6 +340,7 @@ def test_what_a_backup_is_refused_for(cluster, restored, key, tmp_path):
     # An operator cannot make somebody a recipient whom the nodes do not know.
     unknown = take(cluster, stranger, tmp_path / "two.backup", check=False)
     assert unknown.returncode == 1 and "backup_recipients" in unknown.stderr
+    assert "MERIDIAN_BACKUP_RECIPIENTS" in unknown.stderr
     without = meridian("backup", "create", "--output", tmp_path, "--data-dir", cluster.data_dir, check=False)
     assert without.returncode == 1 and "meridian backup key" in without.stderr
     assert sorted(path.name for path in tmp_path.glob("*.backup*")) == [backup.name], "nothing is left behind"

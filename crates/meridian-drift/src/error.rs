@@ -22,8 +22,8 @@ pub enum Error {
     #[error("cannot read the key in the default Region (--from names another)")]
     DefaultRegion(#[source] Box<CallError>),
     #[error(
-        "some keys or Regions could not be checked. If a request went to another Region's \
-         endpoint, pass --endpoint REGION=URL for each, or --operator DIR"
+        "some keys or Regions could not be checked. The reasons are in the output; if one is \
+         InvalidSignatureException, that Region may need its own --endpoint REGION=URL"
     )]
     Unchecked,
     #[error("a grant that should be withdrawn still works; see the skipped differences")]

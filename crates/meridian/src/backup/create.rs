@@ -2,7 +2,7 @@
 
 use clap::Args;
 use futures::{StreamExt, stream};
-use kms_admin::{BackupParts, admin_messages as messages, backup::receive};
+use kms_admin::{AdminError, BackupParts, admin_messages as messages, backup::receive};
 use kms_node::backup::{
     About, Archive, Location, SealedBackup,
     manual::{EarlierBackups, ManualBackup, Pruned, encoded_position},
@@ -28,6 +28,9 @@ use crate::{failure::Failure, operate::target::Target};
 
 /// Whoever waits longer is told how far it is.
 const PATIENCE: Duration = Duration::from_secs(1);
+const LOCAL_RECIPIENT_ADVICE: &str = "the recipient is not among the nodes' `backup_recipients`: run \
+    `meridian local down`, set MERIDIAN_BACKUP_RECIPIENTS to the public key's absolute path, and \
+    run `meridian local up`";
 
 /// Flags of `backup create`.
 #[derive(Debug, Args)]
@@ -122,7 +125,15 @@ async fn request(
         recipients,
         earlier_positions,
     };
-    let mut parts = leader.backup(request).await?;
+    let mut parts = leader.backup(request).await.map_err(|error| match error {
+        // The node advises editing a file that `local up` overwrites.
+        AdminError::Refused(why)
+            if access.local().is_some() && why.contains("backup_recipients") =>
+        {
+            AdminError::Refused(LOCAL_RECIPIENT_ADVICE.into())
+        }
+        other => other,
+    })?;
     let mut first = next(&mut parts).await?;
     let notes = BackupNotes {
         continued_positions: std::mem::take(&mut first.continued_positions),

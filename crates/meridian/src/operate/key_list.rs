@@ -98,7 +98,7 @@ pub(super) async fn run(args: &ListArgs) -> Result<(), Failure> {
             .map(|it| format!("{}: {}", it.region(), explain(&error)));
         return report(args, &clients, Vec::new(), &Vec::from_iter(errors));
     }
-    let progress = "Reading keys, which takes one DescribeKey request for each.";
+    let progress = "Waiting for the Regions; each key takes one DescribeKey request.";
     let list = async |client: &Client| list_region(client).await.map_err(|error| explain(&error));
     let mut results = patiently(join_all(clients.iter().map(&list)), progress).await;
     // An operator directory has no KMS endpoint, so the AWS configuration has supplied one.
@@ -132,7 +132,10 @@ pub(super) async fn run(args: &ListArgs) -> Result<(), Failure> {
                     Ok(url) => list(&source.client(client.region(), url)?).await,
                     Err(why) => Err(why.clone()),
                 };
-                *result = second.map_err(|why| format!("{first}. At its own endpoint: {why}"));
+                *result = second.map_err(|why| match why == *first {
+                    true => why,
+                    false => format!("{why}. The configured endpoint also failed: {first}"),
+                });
             }
         }
     }
