@@ -268,10 +268,25 @@ def test_the_build_context_has_every_source_file_and_no_secret(host, tmp_path):
     assert copied - public == set(tracked)
 
 
-def test_the_wheel_runs_the_drill_outside_the_checkout(packages, tmp_path):
-    programs = tmp_path / "venv" / "bin"
+@pytest.fixture(scope="module")
+def wheel_programs(packages, tmp_path_factory):
+    programs = tmp_path_factory.mktemp("venv") / "bin"
     subprocess.run([sys.executable, "-m", "venv", programs.parent], check=True)
-    subprocess.run([programs / "pip", "install", "--no-deps", "--no-index", *packages.glob("*.whl")], check=True)
-    command, environment = [programs / "meridian", "drill", "region-loss"], {"PATH": os.defpath, "HOME": tmp_path}
-    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=900)
-    assert done.returncode == 0 and "PASSED  region-loss" in done.stdout, done.stdout + done.stderr[-5000:]
+    subprocess.run([programs / "pip", "install", *packages.glob("*.whl")], check=True)
+    return programs
+
+
+@pytest.mark.parametrize(
+    ("service", "verdict"),
+    [(None, "PASSED  region-loss"), ("corrected", "PASSED  aws-outage"), ("weak", "FAILED  aws-outage")],
+)
+def test_the_wheel_runs_the_drills_outside_the_checkout(wheel_programs, tmp_path, service, verdict):
+    command = "meridian drill region-loss"
+    if service:
+        shutil.copytree(settings.ROOT / "examples/failover", tmp_path, dirs_exist_ok=True)
+        [command] = (it.text for it in pages.blocks("examples/failover/README.md") if f"{service}.py" in it.text)
+    environment = {"PATH": f"{wheel_programs}:{os.defpath}", "HOME": tmp_path, "AWS_EC2_METADATA_DISABLED": "true"}
+    isolated = ["unshare", "--net", "sh", "-ec", f"ip link set lo up; {command}"]
+    done = subprocess.run(isolated, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=900)
+    assert done.returncode == int(service == "weak") and verdict in done.stdout, done.stdout + done.stderr[-5000:]
+    assert ("would be unreadable" in done.stdout) == (service == "weak")
