@@ -75,8 +75,14 @@ def test_an_evicted_region_is_an_alarm_until_it_is_readmitted(tmp_path):
             (found,) = (it for it in prediction.forecast(site, lost)["findings"] if it["kind"] == "tags_differ")
             assert problem in found["problem"] and f"key {command} " in found["fix"] and "--prune" not in found["fix"]
 
+        for _ in range(20):
+            site.create_key(EAST, WEST)
         site.kill(EAST)
-        assert f"If {WITNESS} is lost next:\n  fails: no majority" in site.run(*PROMOTE, "--kit", site.kit).stderr
+        promoted = site.run(*PROMOTE, "--kit", site.kit)
+        assert f"If {WITNESS} is lost next:\n  fails: no majority" in promoted.stderr
+        assert f"holds only while {EAST} is lost" in promoted.stderr
+        # Of so many keys, only the one that a failback needs is named.
+        assert "This is the identity key" in promoted.stdout and key not in promoted.stdout
         site.kms(WEST).decrypt(KeyId="alias/app", CiphertextBlob=blob)
         site.client("iam", WEST).delete_access_key(UserName=name, AccessKeyId=leaked[0])
         assert outcome(site.kms(WEST, leaked).list_keys) == "UnrecognizedClientException"
