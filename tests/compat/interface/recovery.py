@@ -31,6 +31,8 @@ def use_kit(recorder: Recorder, site: Production) -> None:
     recorder.run("node prepare", 2, *like, "--output", "prepared", *kit, *operator)
     site.wait_for_backups()
     recorder.query("kit check", *operator)
+    recorder.query("secrets", *operator)
+    recorder.query("status", "--if-lost", *operator, case="if lost", fails=True)
 
 
 def recover(recorder: Recorder, site: Production) -> None:
