@@ -2,6 +2,8 @@
 
 import json
 import os
+import re
+import shlex
 import shutil
 
 import pytest
@@ -328,6 +330,28 @@ def test_an_old_copy_of_a_regions_disk_is_refused_by_the_others_and_is_as_good_a
         guest.stop()
 
 
+@pytest.fixture
+def cluster_with_a_space(binary, tmp_path):
+    yield from serve(Cluster(tmp_path / "my data", (REGION,), nodes=1))
+
+
+def test_the_advice_about_recipients_backs_up_a_local_cluster_without_a_restart(cluster_with_a_space, tmp_path):
+    cluster = cluster_with_a_space
+    gateway(cluster, REGION).create_key()
+    unknown = json.loads(meridian("backup", "key", tmp_path / "unknown.key", "--json").stdout)
+    for flags, problem in ([], "needs a --recipient"), (["--recipient", unknown["public"]], unknown["recipient"]):
+        output = tmp_path / f"{len(flags)}.backup"
+        create = ["backup", "create", "--output", output, "--data-dir", cluster.data_dir]
+        failed = meridian(*create, *flags, check=False)
+        assert failed.returncode == 1 and problem in failed.stderr
+        [command] = map(shlex.split, re.findall(r"`meridian (.*?)`", failed.stderr))
+        [recipient] = map(shlex.split, re.findall(r"`(--recipient .*?)`", failed.stderr))
+        meridian(*command)
+        meridian(*create, *recipient)
+        verified = meridian("backup", "verify", output, "--key", command[-1]).stdout
+        assert ": 1 keys," in verified and "intact and complete" in verified
+
+
 def test_what_a_backup_is_refused_for(cluster, restored, key, tmp_path):
     backup = tmp_path / "one.backup"
     take(cluster, key, backup)
@@ -340,7 +364,6 @@ def test_what_a_backup_is_refused_for(cluster, restored, key, tmp_path):
     # An operator cannot make somebody a recipient whom the nodes do not know.
     unknown = take(cluster, stranger, tmp_path / "two.backup", check=False)
     assert unknown.returncode == 1 and "backup_recipients" in unknown.stderr
-    assert "MERIDIAN_BACKUP_RECIPIENTS" in unknown.stderr
     without = meridian("backup", "create", "--output", tmp_path, "--data-dir", cluster.data_dir, check=False)
     assert without.returncode == 1 and "meridian backup key" in without.stderr
     assert sorted(path.name for path in tmp_path.glob("*.backup*")) == [backup.name], "nothing is left behind"

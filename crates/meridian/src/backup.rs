@@ -135,10 +135,11 @@ fn key(args: &KeyArgs) -> Result<(), Failure> {
             json!({ "recipient": id.to_string(), "key": args.file, "public": public })
         ),
         false => say!(
-            "recipient {id}: keep `{}` offline. To schedule backups, copy `{}` to each node, add \
-             this to its configuration, and restart the nodes one at a time:\n[backup]\nto = \
-             \"/backups\"\nrecipients = [\"{}\"]\nTo allow only `backup create`, add this line at \
-             the top instead:\nbackup_recipients = [\"{id}\"]",
+            "recipient {id}: keep `{}` offline. To schedule backups of a deployment (not of a \
+             local cluster), copy `{}` to each node, add this to its configuration, and restart \
+             the nodes one at a time:\n[backup]\nto = \"/backups\"\nrecipients = [\"{}\"]\nTo allow \
+             only `backup create`, add this line at the top instead:\nbackup_recipients = \
+             [\"{id}\"]",
             args.file.display(),
             public.display(),
             public.file_name().unwrap_or_default().display(),

@@ -11,6 +11,7 @@ use kms_node::backup::{
 use kms_os::{error::io_error, say, system::now};
 use kms_recovery::aws;
 use kms_types::Region;
+use meridian_local::layout::DataDir;
 use serde_json::json;
 use std::{
     fs::{self, File},
@@ -28,9 +29,6 @@ use crate::{failure::Failure, operate::target::Target};
 
 /// Whoever waits longer is told how far it is.
 const PATIENCE: Duration = Duration::from_secs(1);
-const LOCAL_RECIPIENT_ADVICE: &str = "the recipient is not among the nodes' `backup_recipients`: run \
-    `meridian local down`, set MERIDIAN_BACKUP_RECIPIENTS to the public key's absolute path, and \
-    run `meridian local up`";
 
 /// Flags of `backup create`.
 #[derive(Debug, Args)]
@@ -109,12 +107,14 @@ async fn request(
     earlier_positions: Vec<Vec<u8>>,
 ) -> Result<(BackupParts, BackupNotes), Failure> {
     let access = args.access.open()?;
+    let local = access.local().map(DataDir::new).transpose()?;
     let usual = access
         .backup_recipient()
         .filter(|_| args.recipient.is_empty());
     let paths: Vec<&PathBuf> = args.recipient.iter().chain(&usual).collect();
     if paths.is_empty() {
-        return Err(Failure::NoRecipient);
+        let advice = |dir| advise_own_key("a backup needs a --recipient", dir).into();
+        return Err(local.as_ref().map_or(Failure::NoRecipient, advice));
     }
     let recipients = paths.iter().map(|path| read_recipient(path));
     let recipients = recipients
@@ -125,14 +125,14 @@ async fn request(
         recipients,
         earlier_positions,
     };
-    let mut parts = leader.backup(request).await.map_err(|error| match error {
-        // The node advises editing a file that `local up` overwrites.
-        AdminError::Refused(why)
-            if access.local().is_some() && why.contains("backup_recipients") =>
+    let mut parts = leader.backup(request).await.map_err(|error| {
+        if let (Some(dir), AdminError::Refused(why)) = (&local, &error)
+            && let Some((problem, _)) = why.split_once(": add `backup_recipients")
         {
-            AdminError::Refused(LOCAL_RECIPIENT_ADVICE.into())
+            let problem = format!("{problem}, and `local up` resets their `backup_recipients`");
+            return advise_own_key(&problem, dir);
         }
-        other => other,
+        error
     })?;
     let mut first = next(&mut parts).await?;
     let notes = BackupNotes {
@@ -140,6 +140,17 @@ async fn request(
         lacks_settings: first.lacks_settings,
     };
     Ok((stream::iter([Ok(first)]).chain(parts).boxed(), notes))
+}
+
+/// Any other recipient needs a restart, which deletes a cluster that was started with `--wipe`.
+fn advise_own_key(problem: &str, dir: &DataDir) -> AdminError {
+    let key = dir.recovery_key().display().to_string();
+    let key = shell_words::quote(&key);
+    AdminError::Refused(format!(
+        "{problem}. A local cluster has a backup key of its own: run `meridian backup key {key}`, \
+         and pass only `--recipient {key}.pub`. Keep a copy of that key outside the cluster's \
+         directory, because nothing else opens the backup"
+    ))
 }
 
 async fn to_archive(args: &CreateArgs, archive: Archive) -> Result<Taken, Failure> {
