@@ -157,8 +157,10 @@ impl StateTree for SledTree {
     /// Flushes sled, then fsyncs its files: without the second step acknowledged batches were lost
     /// in 30 of 32 power cuts (docs/adr/0002-storage.md).
     fn sync(&self) -> io::Result<()> {
-        self.db.flush()?;
+        // Not afterwards: sled's flusher reads the current buffer without an epoch guard, and may
+        // still point to the one that this flush retires. A batch waits for the flusher first.
         release_garbage();
+        self.db.flush()?;
         sync_tree(&self.dir)
     }
 }
@@ -213,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_keeps_no_garbage_after_a_sync() {
+    fn a_sync_releases_the_earlier_garbage_of_its_thread() {
         assert!(releases_garbage(|tree| tree.sync()));
     }
 
