@@ -350,6 +350,8 @@ def test_the_advice_about_recipients_backs_up_a_local_cluster_without_a_restart(
         meridian(*create, *recipient)
         verified = meridian("backup", "verify", output, "--key", command[-1]).stdout
         assert ": 1 keys," in verified and "intact and complete" in verified
+    os.remove(command[-1])
+    assert "put it back" in meridian(*create, check=False).stderr
 
 
 def test_what_a_backup_is_refused_for(cluster, restored, key, tmp_path):

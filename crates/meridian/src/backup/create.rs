@@ -146,6 +146,12 @@ async fn request(
 fn advise_own_key(problem: &str, dir: &DataDir) -> AdminError {
     let key = dir.recovery_key().display().to_string();
     let key = shell_words::quote(&key);
+    if !dir.recovery_key().exists() {
+        // `backup key` would create another one, which the running nodes refuse.
+        return AdminError::Refused(format!(
+            "{problem}. The cluster's own backup key is missing: put it back at `{key}`"
+        ));
+    }
     AdminError::Refused(format!(
         "{problem}. A local cluster has a backup key of its own: run `meridian backup key {key}`, \
          and pass only `--recipient {key}.pub`. Keep a copy of that key outside the cluster's \
