@@ -11,6 +11,7 @@ mod content;
 pub(crate) mod evidence;
 mod find;
 mod histories;
+mod local_key;
 pub mod manual;
 pub mod restore;
 mod retention;
@@ -44,6 +45,7 @@ pub use kms_archive::{
     Location, Retention, Stored,
 };
 pub use kms_backup::{About, BackupError, SealedBackup, Trigger};
+pub use local_key::local_recipient_advice;
 pub(crate) use scheduled::{BackupPlan, ScheduledBackups};
 pub use signature::Authenticity;
 pub(crate) use watch::{BackupWatch, LastBackup};

@@ -135,11 +135,11 @@ fn key(args: &KeyArgs) -> Result<(), Failure> {
             json!({ "recipient": id.to_string(), "key": args.file, "public": public })
         ),
         false => say!(
-            "recipient {id}: keep `{}` offline, or a copy if it is a local cluster's own key. To \
-             schedule backups of a deployment (not of a local cluster), copy `{}` to each node, \
-             add this to its configuration, and restart the nodes one at a time:\n[backup]\nto = \
-             \"/backups\"\nrecipients = [\"{}\"]\nTo allow only `backup create`, add this line at \
-             the top instead:\nbackup_recipients = [\"{id}\"]",
+            "recipient {id}: keep `{}` offline. A local cluster's own key must stay in place, so \
+             keep a copy of that one.\nTo schedule backups of a deployment, copy `{}` to each \
+             node, add this to its configuration, and restart the nodes one at a time:\n[backup]\n\
+             to = \"/backups\"\nrecipients = [\"{}\"]\nTo allow only `backup create`, add this \
+             line at the top instead:\nbackup_recipients = [\"{id}\"]",
             args.file.display(),
             public.display(),
             public.file_name().unwrap_or_default().display(),

@@ -93,11 +93,22 @@ impl Admin {
             if named.contains(&id) {
                 return Ok(key);
             }
+            let advice = match self.config.local.as_ref().map(|local| &local.recovery_key) {
+                None => format!(
+                    ": add `backup_recipients = [\"{id}\"]` at the top of each node's \
+                     configuration, and restart the nodes one at a time"
+                ),
+                Some(Some(own)) => format!(
+                    ", and `local up` resets their `backup_recipients`. {}",
+                    backup::local_recipient_advice(own)
+                ),
+                Some(None) => ", and started without the local cluster's own backup key: put \
+                               `pki/recovery.key` back before its next start"
+                    .to_owned(),
+            };
+            let region = &self.config.region;
             Err(AdminError::Refused(format!(
-                "the nodes of `{}` do not allow recipient {id}: add `backup_recipients = \
-                 [\"{id}\"]` at the top of each node's configuration, and restart the nodes one at \
-                 a time",
-                self.config.region
+                "the nodes of `{region}` do not allow recipient {id}{advice}"
             )))
         });
         let keys: Vec<_> = keys.collect::<Reply<_>>()?;

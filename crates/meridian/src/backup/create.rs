@@ -4,7 +4,7 @@ use clap::Args;
 use futures::{StreamExt, stream};
 use kms_admin::{AdminError, BackupParts, admin_messages as messages, backup::receive};
 use kms_node::backup::{
-    About, Archive, Location, SealedBackup,
+    About, Archive, Location, SealedBackup, local_recipient_advice,
     manual::{EarlierBackups, ManualBackup, Pruned, encoded_position},
     read_recipient,
 };
@@ -107,14 +107,14 @@ async fn request(
     earlier_positions: Vec<Vec<u8>>,
 ) -> Result<(BackupParts, BackupNotes), Failure> {
     let access = args.access.open()?;
-    let local = access.local().map(DataDir::new).transpose()?;
     let usual = access
         .backup_recipient()
         .filter(|_| args.recipient.is_empty());
     let paths: Vec<&PathBuf> = args.recipient.iter().chain(&usual).collect();
     if paths.is_empty() {
-        let advice = |dir| advise_own_key("a backup needs a --recipient", dir).into();
-        return Err(local.as_ref().map_or(Failure::NoRecipient, advice));
+        let dir = DataDir::new(access.local().ok_or(Failure::NoRecipient)?)?;
+        let advice = local_recipient_advice(&dir.recovery_key());
+        return Err(AdminError::Refused(format!("a backup needs a --recipient. {advice}")).into());
     }
     let recipients = paths.iter().map(|path| read_recipient(path));
     let recipients = recipients
@@ -125,38 +125,13 @@ async fn request(
         recipients,
         earlier_positions,
     };
-    let mut parts = leader.backup(request).await.map_err(|error| {
-        if let (Some(dir), AdminError::Refused(why)) = (&local, &error)
-            && let Some((problem, _)) = why.split_once(": add `backup_recipients")
-        {
-            let problem = format!("{problem}, and `local up` resets their `backup_recipients`");
-            return advise_own_key(&problem, dir);
-        }
-        error
-    })?;
+    let mut parts = leader.backup(request).await?;
     let mut first = next(&mut parts).await?;
     let notes = BackupNotes {
         continued_positions: std::mem::take(&mut first.continued_positions),
         lacks_settings: first.lacks_settings,
     };
     Ok((stream::iter([Ok(first)]).chain(parts).boxed(), notes))
-}
-
-/// Any other recipient needs a restart, which deletes a cluster that was started with `--wipe`.
-fn advise_own_key(problem: &str, dir: &DataDir) -> AdminError {
-    let key = dir.recovery_key().display().to_string();
-    let key = shell_words::quote(&key);
-    if !dir.recovery_key().exists() {
-        // `backup key` would create another one, which the running nodes refuse.
-        return AdminError::Refused(format!(
-            "{problem}. The cluster's own backup key is missing: put it back at `{key}`"
-        ));
-    }
-    AdminError::Refused(format!(
-        "{problem}. A local cluster has a backup key of its own: run `meridian backup key {key}`, \
-         and pass only `--recipient {key}.pub`. Keep a copy of that key outside the cluster's \
-         directory, because nothing else opens the backup"
-    ))
 }
 
 async fn to_archive(args: &CreateArgs, archive: Archive) -> Result<Taken, Failure> {
