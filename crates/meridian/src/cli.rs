@@ -15,6 +15,7 @@ use std::{
     io::{self, IsTerminal},
     path::{Path, PathBuf},
     process::ExitCode,
+    time::Duration,
 };
 
 use crate::{
@@ -381,8 +382,13 @@ fn serve(args: server::ServerArgs) -> Result<(), Failure> {
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    // tokio wakes its idle blocking threads in turn, so with the default of ten seconds a trickle
+    // of work keeps all of them alive. Each then keeps allocator pages for every size it has used.
+    const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_secs(1);
+
     let built = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
+        .thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE)
         .build();
     built.map_err(Failure::NoThreads)
 }
@@ -404,6 +410,24 @@ fn log_to_stderr() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_trickle_of_work_does_not_keep_the_blocking_threads_of_a_burst() {
+        const BURST: usize = 16;
+        let runtime = runtime().unwrap();
+        let barrier = std::sync::Arc::new(std::sync::Barrier::new(BURST + 1));
+        for _ in 0..BURST {
+            let barrier = barrier.clone();
+            runtime.spawn_blocking(move || barrier.wait());
+        }
+        barrier.wait();
+        let has_shrunk = (0..100).any(|_| {
+            runtime.block_on(runtime.spawn_blocking(|| ())).unwrap();
+            std::thread::sleep(Duration::from_millis(250));
+            runtime.metrics().num_blocking_threads() <= BURST / 2
+        });
+        assert!(has_shrunk);
+    }
 
     #[test]
     fn command_line_is_consistent() {
