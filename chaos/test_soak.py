@@ -85,16 +85,18 @@ def test_memory_levels_off_under_faults_with_a_constant_number_of_keys(region, d
     kms = clients.gateway(region, REGION)
     keys = [kms.create_key()["KeyMetadata"]["KeyId"] for _ in range(KEYS)]
     pid = region.nodes(REGION)[0]["pid"]
-    quarters = [[], [], [], []]
     began = time.monotonic()
-    with Load(workload(region, keys), workers=1, tolerate=True, pause_s=0.3) as load:
+    # One sample per fault would be too few: their median would depend on where in the period they fall.
+    samples = Load(lambda *_: (time.monotonic() - began, heap_mib(pid)), workers=1, pause_s=1)
+    with Load(workload(region, keys), workers=1, tolerate=True, pause_s=0.3) as load, samples:
         while (elapsed_s := time.monotonic() - began) < DURATION_S:
             mib = heap_mib(pid)
-            quarters[int(4 * elapsed_s / DURATION_S)].append(mib)
             fault = inject_fault(region, dice)
             print(f"{elapsed_s:5.0f} s {mib:6.1f} MiB, {load.calls} rounds, {load.failed} failed; {fault}", flush=True)
             time.sleep(FAULT_EVERY_S - FAULT_S)
-    medians = [statistics.median(samples) for samples in quarters]
+    assert not samples.failures, "the measured node has exited"
+    quarters = [[mib for at_s, mib in samples.noted if 4 * at_s // DURATION_S == number] for number in range(4)]
+    medians = [statistics.median(quarter) for quarter in quarters]
     print("median of each quarter, in MiB:", ", ".join(f"{median:.1f}" for median in medians))
     assert region.nodes(REGION)[0]["pid"] == pid, "the measured node was restarted"
     assert load.calls > DURATION_S, "too few writes succeeded to tell a leak from a log that has not been purged yet"
