@@ -81,9 +81,33 @@ pub fn explain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        text.push_str(": ");
-        text.push_str(&error.to_string());
+        // Some messages already end with their cause, for callers that print only the message.
+        let suffix = format!(": {error}");
+        if !text.ends_with(&suffix) {
+            text.push_str(&suffix);
+        }
         cause = error.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, thiserror::Error)]
+    enum Outer {
+        #[error("cannot read")]
+        Plain(#[source] std::io::Error),
+        #[error("cannot read: {0}")]
+        WithCause(#[source] std::io::Error),
+    }
+
+    #[test]
+    fn a_cause_is_explained_once() {
+        for outer in [Outer::Plain, Outer::WithCause] {
+            let error = outer(std::io::Error::other("no such file"));
+            assert_eq!(explain(&error), "cannot read: no such file");
+        }
+    }
 }
