@@ -171,7 +171,10 @@ impl DiffReport {
             .filter(|it| !self.unchecked.contains_key(*it));
         match Vec::from_iter(listed.cloned()).as_slice() {
             [] if self.searched.is_empty() => None,
-            [] => Some("No Region could be searched; name another with --from REGION.".into()),
+            [] => Some(format!(
+                "Could not list the keys of {}. To start in another Region, pass --from REGION.",
+                Vec::from_iter(self.searched.iter().cloned()).join(", ")
+            )),
             regions => Some(format!(
                 "Searched {}. Multi-Region keys compared: {}.",
                 regions.join(", "),
@@ -230,7 +233,8 @@ mod tests {
         let mut report = DiffReport::default();
         report.searched.insert("a".into());
         report.unchecked.insert("a".into(), "down".into());
-        assert!(report.search_summary().unwrap().contains("--from REGION"));
+        let summary = report.search_summary().unwrap();
+        assert!(summary.contains("the keys of a.") && summary.contains("--from REGION"));
         report.searched.insert("b".into());
         assert!(report.search_summary().unwrap().starts_with("Searched b."));
     }
