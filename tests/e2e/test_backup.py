@@ -352,6 +352,9 @@ def test_the_advice_about_recipients_backs_up_a_local_cluster_without_a_restart(
         assert ": 1 keys," in verified and "intact and complete" in verified
     os.remove(command[-1])
     assert "put it back" in meridian(*create, check=False).stderr
+    assert "This key is new" in meridian(*command).stdout
+    assert "This key is new" not in meridian(*command).stdout
+    assert "put the original back" in meridian(*create, *recipient, check=False).stderr
 
 
 def test_what_a_backup_is_refused_for(cluster, restored, key, tmp_path):

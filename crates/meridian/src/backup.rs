@@ -119,7 +119,8 @@ pub async fn run(command: &BackupCommand) -> Result<(), Failure> {
 }
 
 fn key(args: &KeyArgs) -> Result<(), Failure> {
-    if !args.file.exists() {
+    let is_new = !args.file.exists();
+    if is_new {
         let entropy: &mut dyn Entropy = &mut OsEntropy;
         let seed = Zeroizing::new(entropy.array::<32>());
         let text = Zeroizing::new(hex::encode(seed.as_slice()));
@@ -135,12 +136,15 @@ fn key(args: &KeyArgs) -> Result<(), Failure> {
             json!({ "recipient": id.to_string(), "key": args.file, "public": public })
         ),
         false => say!(
-            "recipient {id}: keep `{}` offline. A local cluster's own key must stay in place, so \
-             keep a copy of that one.\nTo schedule backups of a deployment, copy `{}` to each \
-             node, add this to its configuration, and restart the nodes one at a time:\n[backup]\n\
-             to = \"/backups\"\nrecipients = [\"{}\"]\nTo allow only `backup create`, add this \
-             line at the top instead:\nbackup_recipients = [\"{id}\"]",
+            "recipient {id}: keep `{}` offline. {}\nTo schedule backups of a deployment, copy `{}` \
+             to each node, add this to its configuration, and restart the nodes one at a time:\n\
+             [backup]\nto = \"/backups\"\nrecipients = [\"{}\"]\nTo allow only `backup create`, \
+             add this line at the top instead:\nbackup_recipients = [\"{id}\"]",
             args.file.display(),
+            match is_new {
+                true => "This key is new, and opens no earlier backup.",
+                false => "If it is a local cluster's own key, leave it in place and keep a copy.",
+            },
             public.display(),
             public.file_name().unwrap_or_default().display(),
         ),
