@@ -1,13 +1,23 @@
 """`meridian local` itself: what it starts, keeps, refuses and leaves behind."""
 
+import http.server
+import shutil
 import socket
+import threading
 
 import pytest
 from harness import settings
 from harness.clients import gateway, multi_region_key
-from harness.cluster import Cluster, meridian
+from harness.cluster import Cluster, meridian, wait_until
 
 pytestmark = pytest.mark.cluster(3, 1, 1)
+
+
+class AlwaysReady(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
 
 
 @pytest.fixture
@@ -52,6 +62,43 @@ def test_start_waits_for_its_own_nodes_only_when_asked(binary, tmp_path):
         assert [node["ready"] for node in cluster.status()["regions"][0]["nodes"]] == [True, True, False]
     finally:
         cluster.end()
+
+
+def test_start_does_not_take_another_program_on_its_port_for_the_node(small):
+    region = settings.REGIONS[0]
+    small.up()
+    host, port = small.nodes(region)[0]["api"].split(":")
+    pid_file = small.data_dir / region / "node-1" / "node.pid"
+    small.kill(region)
+    wait_until(lambda: not pid_file.exists(), "the node has exited")
+    with http.server.ThreadingHTTPServer((host, int(port)), AlwaysReady) as other:
+        threading.Thread(target=other.serve_forever, daemon=True).start()
+        refused = small.local("start", region, "--wait", check=False)
+        other.shutdown()
+    assert refused.returncode == 1 and f"port {port} (the API of {region}/1) is taken" in refused.stderr
+    small.local("start", region, "--wait")
+    # The node's own process may still have the port while it exits.
+    for verb in ("kill", "stop"):
+        small.local(verb, region)
+        small.local("start", region, "--wait")
+
+
+def test_a_recovery_by_hand_is_told_that_a_local_cluster_cannot_take_the_region_back(small, tmp_path):
+    small.up()
+    key, backup = small.data_dir / "pki" / "recovery.key", tmp_path / "one.backup"
+    meridian("backup", "key", key)
+    meridian("backup", "create", "--output", backup, "--recipient", f"{key}.pub", "--data-dir", small.data_dir)
+    small.down()
+    kit = meridian("kit", "create", "--from", small.data_dir, "--output", tmp_path / "kit", check=False)
+    assert kit.returncode == 1 and "is a local cluster" in kit.stderr
+    config = small.data_dir / settings.REGIONS[0] / "node-1" / "meridian.toml"
+    shutil.rmtree(config.with_name("data"))
+    restore = ["restore", backup, "--key", key, "--config"]
+    copy = shutil.copy(config, config.with_name("copy.toml"))
+    assert "local cluster" not in meridian(*restore, copy, check=False).stderr
+    restored = meridian(*restore, config, "--others", copy, "--confirm", settings.REGIONS[0])
+    assert "cannot start again" in restored.stderr
+    assert "after a restore" in small.local("up", "--detach", check=False).stderr
 
 
 def test_a_request_rate_that_cannot_work_is_explained(small, monkeypatch):

@@ -337,6 +337,17 @@ impl DataDir {
             .map_err(io_error("resolve", path))
     }
 
+    /// Returns the cluster that rewrites the node configuration at `path` at every `up`, if any.
+    pub fn of_node_config(path: &Path) -> Option<Self> {
+        let path = path.canonicalize().ok()?;
+        let dir = Self(path.ancestors().nth(3)?.to_owned());
+        let cluster = Cluster::open(&dir).ok()?;
+        let is_listed = cluster
+            .nodes()
+            .any(|(key, _)| dir.node_config(&key) == path);
+        is_listed.then_some(dir)
+    }
+
     /// The directory itself.
     pub fn root(&self) -> &Path {
         &self.0

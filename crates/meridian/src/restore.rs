@@ -18,6 +18,7 @@ use kms_recovery::{
 };
 use kms_rootkey::{FileProvider, RootKeyProvider, RootKeys};
 use kms_types::{Region, Timestamp, limits::MOST_CLOCK_STEP_MS};
+use meridian_local::layout::DataDir;
 use serde_json::{Value, json};
 use std::{
     path::{Path, PathBuf},
@@ -44,6 +45,10 @@ pub const EXAMPLES: &str = "Examples:
 Without --confirm it shows what would be restored and lost, and writes nothing.
 With it, a node refuses the data directory until the command has succeeded. If it fails or is
 interrupted, run it again. `meridian recover` does this and all the steps around it.";
+
+/// For a user who tries to recover a local cluster by hand.
+pub(crate) const LOCAL_ALTERNATIVES: &str = "`local reset` returns a local cluster to its snapshot, \
+    if you took one. To practice a recovery, use a deployment from `meridian init`";
 
 /// Flags of `restore`.
 #[derive(Debug, Args)]
@@ -100,6 +105,13 @@ pub struct RestoreArgs {
 /// Runs the command.
 pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let config = server::read_config(&args.config, &args.storage).map_err(Failure::Server)?;
+    if let Some(cluster) = DataDir::of_node_config(&args.config) {
+        kms_os::say_err!(
+            "warning: this node belongs to the local cluster `{}`, which cannot start again after \
+             a restore, because `local up` rewrites its configuration. {LOCAL_ALTERNATIVES}",
+            cluster.root().display()
+        );
+    }
     let is_confirmed = args.confirm.as_ref() == Some(&config.region);
     // Before anything that may fail: a node must not found an empty Region in this directory.
     let target =

@@ -123,7 +123,7 @@ impl Invitation {
             }
             Some(Voter { role, .. }) if *role != config.role.into() => foreign("role"),
             Some(Voter { verifying_key, .. }) if *verifying_key != signing => {
-                foreign("signing key")
+                foreign("signing key (`signing_key` in the configuration)")
             }
             Some(_) => Ok(()),
         }

@@ -45,7 +45,7 @@ pub enum DataDirError {
     #[error(
         "`{}` belongs to node {found_node} of Region `{found_region}` (incarnation \
          {found_incarnation}); this is node {node} of `{region}` (incarnation {incarnation}): give \
-         each node its own data_dir",
+         each node its own data_dir, or after a restore, configure the restored incarnation",
         path.display()
     )]
     Foreign {

@@ -218,11 +218,14 @@ async fn run_restore(
         .output()
         .await;
     let ran = ran.map_err(io_error("run", &program))?;
+    let stderr = String::from_utf8_lossy(&ran.stderr);
+    // The warning about local clusters does not apply, because the caller updates `cluster.json`.
+    let errors = stderr.lines().skip_while(|it| it.starts_with("warning:"));
     match ran.status.success() {
         true => Ok(()),
         false => Err(RegionError::NotRestored {
             region: region.clone(),
-            why: String::from_utf8_lossy(&ran.stderr).trim().to_owned(),
+            why: Vec::from_iter(errors).join("\n"),
         }
         .into()),
     }

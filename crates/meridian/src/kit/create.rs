@@ -11,11 +11,15 @@ use kms_recovery::{
     profile::Profile,
     toml_file,
 };
+use meridian_local::layout::DataDir;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
 use super::file::SealKitArgs;
-use crate::{cert::trust, failure::Failure, operate::region::recovery_key::read_seed};
+use crate::{
+    cert::trust, failure::Failure, operate::region::recovery_key::read_seed,
+    restore::LOCAL_ALTERNATIVES,
+};
 
 /// Flags of `kit create`.
 #[derive(Debug, Args)]
@@ -49,6 +53,13 @@ pub(super) fn run(args: &CreateArgs) -> Result<(), Failure> {
     let mut configs = Vec::new();
     let mut has_api_authority = false;
     if let Some(from) = &args.from {
+        if DataDir::new(from)?.cluster_file().exists() {
+            return Err(Failure::Description(format!(
+                "`{}` is a local cluster, which cannot take back a recovered Region. \
+                 {LOCAL_ALTERNATIVES}",
+                from.display()
+            )));
+        }
         let inner = from.join("authority");
         let authority = if inner.is_dir() { &inner } else { from };
         kit.authority = Authority::load(authority)?;
