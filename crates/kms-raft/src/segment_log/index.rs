@@ -8,6 +8,10 @@ use crate::{Boot, Entry, LogId, PeerNodePosition, Vote};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+/// How many committed entries stay in memory, for the state machine and the slower followers. A
+/// decoded entry takes about 2 KiB, so a cache that grew until each purge would fragment the heap.
+pub(super) const CACHED_COMMITTED_ENTRIES: u64 = 1024;
+
 /// Where an entry's bytes lie.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Place {
@@ -179,18 +183,18 @@ impl Index {
         }
     }
 
-    /// Forgets the oldest written entries until the cache is within its limit.
+    /// Evicts the entries that were committed long ago, and then the oldest ones until the cache is
+    /// within its limit.
     pub(super) fn shrink_cache(&mut self, limit_bytes: usize) {
-        while self.cached_bytes > limit_bytes {
+        let committed_end = self.committed.map_or(0, |id| id.index + 1);
+        let first_recent = committed_end.saturating_sub(CACHED_COMMITTED_ENTRIES);
+        while let Some(slot) = self.slots.get_mut(self.first_cached) {
+            let is_wanted = slot.log_id.index >= first_recent && self.cached_bytes <= limit_bytes;
             // An entry that is not on the disk yet is nowhere else. It stays, and the cache is too
             // large for a moment.
-            let Some(slot) = self
-                .slots
-                .get_mut(self.first_cached)
-                .filter(|s| s.place.is_some())
-            else {
+            if is_wanted || slot.place.is_none() {
                 return;
-            };
+            }
             if slot.cached.take().is_some() {
                 self.cached_bytes -= slot.size_bytes;
             }

@@ -304,6 +304,31 @@ async fn the_commit_mark_survives_with_the_next_batch() {
 }
 
 #[tokio::test]
+async fn only_uncommitted_and_recently_committed_entries_stay_in_memory() {
+    const RECENT: u64 = index::CACHED_COMMITTED_ENTRIES;
+    let dir = TempDir::new().unwrap();
+    let options = LogOptions {
+        cache_bytes: usize::MAX,
+        ..log_options(u64::MAX)
+    };
+    let log = SegmentLog::open(dir.path(), NODE, options, Coverage::default()).unwrap();
+    let slots = || log.index().range(0, u64::MAX);
+    let cached = || -> Vec<u64> {
+        let cached = slots().into_iter().filter(|slot| slot.cached.is_some());
+        cached.map(|slot| slot.log_id.index).collect()
+    };
+    let end = 4 * RECENT;
+    append(&log, (0..end).map(|index| blank(1, index)).collect()).await;
+    assert_eq!(cached(), Vec::from_iter(0..end));
+
+    log.save_committed(Some(log_id(1, 2 * RECENT - 1)));
+    append(&log, vec![blank(1, end)]).await;
+    assert_eq!(cached(), Vec::from_iter(RECENT..=end));
+    let entries = log.load(slots()).unwrap();
+    assert!(entries.iter().map(|it| it.log_id.index).eq(0..=end));
+}
+
+#[tokio::test]
 async fn a_failed_fsync_of_a_new_file_is_fatal_too() {
     let dir = TempDir::new().unwrap();
     let disk = crate::tests::FaultyDisk::default();
