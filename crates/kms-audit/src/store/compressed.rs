@@ -14,6 +14,7 @@ use std::{
     io::{self, BufRead, Read, Seek, SeekFrom},
     ops::Range,
     os::unix::fs::FileExt,
+    sync::{Mutex, PoisonError},
 };
 use zstd_safe::{CCtx, CParameter, DCtx};
 
@@ -33,9 +34,19 @@ const HEAD_BYTES: u64 = 8;
 const ENTRY_BYTES: u64 = 8;
 const FOOT_BYTES: u64 = 9;
 
+// Zstandard allocates with the C library, which keeps freed memory in the arena of each thread. A
+// new context for each use would in time occupy every arena. One that has failed is not reused.
+static SPARE_COMPRESSOR: Mutex<Option<CCtx<'static>>> = Mutex::new(None);
+static SPARE_DECOMPRESSOR: Mutex<Option<DCtx<'static>>> = Mutex::new(None);
+
+fn swap<T>(spare: &Mutex<Option<T>>, context: Option<T>) -> Option<T> {
+    let mut spare = spare.lock().unwrap_or_else(PoisonError::into_inner);
+    std::mem::replace(&mut spare, context)
+}
+
 /// The content of a file that holds these lines.
 pub(crate) fn compress(mut lines: impl BufRead) -> io::Result<Vec<u8>> {
-    let mut context = CCtx::create();
+    let mut context = swap(&SPARE_COMPRESSOR, None).unwrap_or_else(CCtx::create);
     for parameter in [
         CParameter::CompressionLevel(LEVEL),
         CParameter::ChecksumFlag(true),
@@ -52,6 +63,7 @@ pub(crate) fn compress(mut lines: impl BufRead) -> io::Result<Vec<u8>> {
         // Both are about `MOST_FRAME_BYTES` at most.
         entries.push([stored.len() as u32, frame.len() as u32]);
     }
+    swap(&SPARE_COMPRESSOR, Some(context));
     file.extend(table(&entries));
     Ok(file)
 }
@@ -91,8 +103,6 @@ pub(crate) struct Decompressor {
     frames: Vec<Frame>,
     /// Among the lines.
     position: u64,
-    /// Not made for who only asks how long the lines are.
-    context: Option<DCtx<'static>>,
     /// Those of the frame that was read last, and where they stand.
     lines: Vec<u8>,
     lines_at: Range<u64>,
@@ -111,7 +121,6 @@ impl Decompressor {
             frames: read_table(&file)?.ok_or(io::ErrorKind::InvalidData)?,
             file,
             position: 0,
-            context: None,
             lines: Vec::new(),
             lines_at: 0..0,
         })
@@ -132,10 +141,11 @@ impl Decompressor {
         let stored = read_range(&self.file, frame.stored)?;
         let length = (frame.lines.end - frame.lines.start) as usize;
         self.lines.resize(length, 0);
-        let context = self.context.get_or_insert_with(DCtx::create);
+        let mut context = swap(&SPARE_DECOMPRESSOR, None).unwrap_or_else(DCtx::create);
         let is_whole = context.decompress(self.lines.as_mut_slice(), &stored) == Ok(length);
-        if !is_whole {
-            self.context = None;
+        if is_whole {
+            swap(&SPARE_DECOMPRESSOR, Some(context));
+        } else {
             self.lines.clear();
             self.lines.resize(length.saturating_sub(1), 0);
             self.lines.push(b'\n');
