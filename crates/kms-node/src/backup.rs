@@ -46,6 +46,7 @@ pub use kms_archive::{
 };
 pub use kms_backup::{About, BackupError, SealedBackup, Trigger};
 pub use local_key::local_recipient_advice;
+pub(crate) use local_key::local_refusal_advice;
 pub(crate) use scheduled::{BackupPlan, ScheduledBackups};
 pub use signature::Authenticity;
 pub(crate) use watch::{BackupWatch, LastBackup};

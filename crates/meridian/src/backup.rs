@@ -136,14 +136,15 @@ fn key(args: &KeyArgs) -> Result<(), Failure> {
             json!({ "recipient": id.to_string(), "key": args.file, "public": public })
         ),
         false => say!(
-            "recipient {id}: keep `{}` offline. {}\nTo schedule backups of a deployment, copy `{}` \
-             to each node, add this to its configuration, and restart the nodes one at a time:\n\
+            "recipient {id}: keep `{}` offline. If it is a local cluster's own key, leave it in \
+             place and keep a copy.{}\nTo schedule backups of a deployment, copy `{}` to each \
+             node, add this to its configuration, and restart the nodes one at a time:\n\
              [backup]\nto = \"/backups\"\nrecipients = [\"{}\"]\nTo allow only `backup create`, \
              add this line at the top instead:\nbackup_recipients = [\"{id}\"]",
             args.file.display(),
             match is_new {
-                true => "This key is new, and opens no earlier backup.",
-                false => "If it is a local cluster's own key, leave it in place and keep a copy.",
+                true => " This key is new, and opens no earlier backup.",
+                false => "",
             },
             public.display(),
             public.file_name().unwrap_or_default().display(),

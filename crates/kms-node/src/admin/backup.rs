@@ -93,21 +93,12 @@ impl Admin {
             if named.contains(&id) {
                 return Ok(key);
             }
-            let local = self.config.local.as_ref();
-            let advice = match local.map(|local| local.recovery_key.as_deref().zip(own)) {
+            let advice = match &self.config.local {
                 None => format!(
                     ": add `backup_recipients = [\"{id}\"]` at the top of each node's \
                      configuration, and restart the nodes one at a time"
                 ),
-                Some(Some((path, own))) => format!(
-                    ", and `local up` resets their `backup_recipients`. {}. That key is recipient \
-                     {own}; if the file has another, put the original back",
-                    backup::local_recipient_advice(path)
-                ),
-                Some(None) => ", and started without the local cluster's own backup key: put \
-                               `pki/recovery.key` back, or create it with `meridian backup key`, \
-                               before its next start"
-                    .to_owned(),
+                Some(local) => backup::local_refusal_advice(local.recovery_key.as_deref().zip(own)),
             };
             let region = &self.config.region;
             Err(AdminError::Refused(format!(

@@ -1,6 +1,6 @@
 //! Advice about the recipient of a local cluster's backups.
 
-use std::path::Path;
+use std::{fmt::Display, path::Path};
 
 /// Says how to back up a local cluster whose own backup key belongs at `key`.
 ///
@@ -20,9 +20,40 @@ pub fn local_recipient_advice(key: &Path) -> String {
     }
 }
 
+/// Continues a local node's refusal of a recipient. `own` is the path and id of the cluster's own
+/// key, if the node found one at its start.
+pub(crate) fn local_refusal_advice(own: Option<(&Path, impl Display)>) -> String {
+    let Some((key, id)) = own else {
+        return ", and started without the local cluster's own backup key: put `pki/recovery.key` \
+                back, or create it with `meridian backup key`, before its next start"
+            .to_owned();
+    };
+    let if_replaced = match key.exists() {
+        true => "; if the file has another, put the original back",
+        false => "",
+    };
+    format!(
+        ", and `local up` resets their `backup_recipients`. {}. That key is recipient \
+         {id}{if_replaced}",
+        local_recipient_advice(key)
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refusal_says_once_how_to_get_the_own_key_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let key = dir.path().join("key");
+        let advice = |had_key: bool| local_refusal_advice(had_key.then_some((&*key, "1234")));
+        assert!(advice(false).contains("create it with `meridian backup key`"));
+        assert!(advice(true).contains("put it back") && advice(true).ends_with("recipient 1234"));
+
+        std::fs::write(&key, "").unwrap();
+        assert!(advice(true).ends_with("1234; if the file has another, put the original back"));
+    }
 
     #[test]
     fn only_a_key_that_exists_is_advised() {
