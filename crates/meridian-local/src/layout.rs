@@ -19,6 +19,8 @@ use crate::{
 
 /// The version of `cluster.json` that this program writes.
 pub const VERSION: u32 = 1;
+/// The start of `restore`'s warning for a node that [`DataDir::of_node_config`] recognizes.
+pub const RESTORE_WARNING: &str = "warning: this node belongs to the local cluster";
 
 /// A local cluster, as remembered in `cluster.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -341,10 +343,11 @@ impl DataDir {
     pub fn of_node_config(path: &Path) -> Option<Self> {
         let path = path.canonicalize().ok()?;
         let dir = Self(path.ancestors().nth(3)?.to_owned());
-        let cluster = Cluster::open(&dir).ok()?;
-        let is_listed = cluster
-            .nodes()
-            .any(|(key, _)| dir.node_config(&key) == path);
+        let is_listed = match Cluster::load(&dir) {
+            Ok(cluster) => cluster?.nodes().any(|it| dir.node_config(&it.0) == path),
+            // There is a cluster here, and its file cannot tell that the node is not its own.
+            Err(_) => true,
+        };
         is_listed.then_some(dir)
     }
 

@@ -18,7 +18,7 @@ use kms_recovery::{
 };
 use kms_rootkey::{FileProvider, RootKeyProvider, RootKeys};
 use kms_types::{Region, Timestamp, limits::MOST_CLOCK_STEP_MS};
-use meridian_local::layout::DataDir;
+use meridian_local::layout::{DataDir, RESTORE_WARNING};
 use serde_json::{Value, json};
 use std::{
     path::{Path, PathBuf},
@@ -107,8 +107,8 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let config = server::read_config(&args.config, &args.storage).map_err(Failure::Server)?;
     if let Some(cluster) = DataDir::of_node_config(&args.config) {
         kms_os::say_err!(
-            "warning: this node belongs to the local cluster `{}`, which cannot start again after \
-             a restore, because `local up` rewrites its configuration. {LOCAL_ALTERNATIVES}",
+            "{RESTORE_WARNING} `{}`, which cannot start again after a restore, because `local up` \
+             rewrites its configuration. {LOCAL_ALTERNATIVES}",
             cluster.root().display()
         );
     }

@@ -20,7 +20,7 @@ use super::{Admission, ended, invite, takes_part};
 use crate::{
     control,
     error::{Error, RegionError, RequestError, io_error},
-    layout::{Came, Cluster, DataDir, RegionPlan},
+    layout::{Came, Cluster, DataDir, RESTORE_WARNING, RegionPlan},
     node_config::{self, Exits},
     node_key::NodeKey,
     operator::LocalOperator,
@@ -218,15 +218,32 @@ async fn run_restore(
         .output()
         .await;
     let ran = ran.map_err(io_error("run", &program))?;
-    let stderr = String::from_utf8_lossy(&ran.stderr);
-    // The warning about local clusters does not apply, because the caller updates `cluster.json`.
-    let errors = stderr.lines().skip_while(|it| it.starts_with("warning:"));
     match ran.status.success() {
         true => Ok(()),
         false => Err(RegionError::NotRestored {
             region: region.clone(),
-            why: Vec::from_iter(errors).join("\n"),
+            why: why_not_restored(&String::from_utf8_lossy(&ran.stderr)),
         }
         .into()),
+    }
+}
+
+/// The warning about local clusters does not apply here, because the caller updates `cluster.json`.
+fn why_not_restored(stderr: &str) -> String {
+    let lines = stderr.lines().filter(|it| !it.starts_with(RESTORE_WARNING));
+    Vec::from_iter(lines).join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_restore_keeps_every_other_warning() {
+        let stderr = format!("{RESTORE_WARNING} `a`, which\nwarning: unsigned\nerror: damaged\n");
+        assert_eq!(
+            why_not_restored(&stderr),
+            "warning: unsigned\nerror: damaged"
+        );
     }
 }
