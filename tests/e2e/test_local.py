@@ -64,7 +64,7 @@ def test_start_waits_for_its_own_nodes_only_when_asked(binary, tmp_path):
         cluster.end()
 
 
-def test_start_does_not_take_another_program_on_its_port_for_the_node(small):
+def test_another_program_on_the_port_of_a_node_is_not_taken_for_it(small):
     region = settings.REGIONS[0]
     small.up()
     host, port = small.nodes(region)[0]["api"].split(":")
@@ -73,9 +73,12 @@ def test_start_does_not_take_another_program_on_its_port_for_the_node(small):
     wait_until(lambda: not pid_file.exists(), "the node has exited")
     with http.server.ThreadingHTTPServer((host, int(port)), AlwaysReady) as other:
         threading.Thread(target=other.serve_forever, daemon=True).start()
-        refused = small.local("start", region, "--wait", check=False)
+        failures = [small.local(*command, check=False) for command in (("start", region, "--wait"), ("heal", "--all"))]
+        node = small.nodes(region)[0]
         other.shutdown()
-    assert refused.returncode == 1 and f"port {port} (the API of {region}/1) is taken" in refused.stderr
+    for failure in failures:
+        assert failure.returncode == 1 and f"another program has taken its port {port}" in failure.stderr
+    assert not node["ready"]
     small.local("start", region, "--wait")
     # The node's own process may still have the port while it exits.
     for verb in ("kill", "stop"):
@@ -99,6 +102,8 @@ def test_a_recovery_by_hand_is_told_that_a_local_cluster_cannot_take_the_region_
     restored = meridian(*restore, config, "--others", copy, "--confirm", settings.REGIONS[0])
     assert "cannot start again" in restored.stderr
     assert "after a restore" in small.local("up", "--detach", check=False).stderr
+    (small.data_dir / "cluster.json").write_text("{")
+    assert "cannot start again" in meridian(*restore, config, check=False).stderr
 
 
 def test_a_request_rate_that_cannot_work_is_explained(small, monkeypatch):

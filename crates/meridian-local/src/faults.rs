@@ -4,13 +4,12 @@ mod keys;
 
 use kms_admin::operator::Operator;
 use std::time::{Duration, Instant};
-use tokio::net::TcpStream;
 
 pub use keys::resolve_keys;
 
 use crate::{
     control,
-    error::{ClusterError, Error, RequestError, SpecError},
+    error::{ClusterError, Error, RequestError},
     fault::{Action, Fault, FaultRecord},
     fault_meter::FaultId,
     layout::{Cluster, DataDir},
@@ -114,25 +113,6 @@ async fn target_nodes(
         Selector::All | Selector::Id(_) => None,
     };
     Ok(target.resolve(cluster, leader)?)
-}
-
-/// Refuses if another program has the API port of one of `nodes` that is down, because that program
-/// would respond to the node's readiness probe.
-pub(crate) async fn check_ports(dir: &DataDir, nodes: &[NodeKey]) -> Result<(), Error> {
-    for (region, node) in control::report(dir).await?.nodes() {
-        let key = NodeKey::new(&region.name, node.id);
-        // The report omits the pid of a killed process at once, but the file lasts until it exits.
-        let is_down = nodes.contains(&key) && !dir.node_pid(&key).exists();
-        if is_down && TcpStream::connect(node.api).await.is_ok() {
-            let taken = SpecError::PortTaken {
-                port: node.api.port(),
-                what: format!("the API of {key}"),
-                remedy: "leave that node down",
-            };
-            return Err(taken.into());
-        }
-    }
-    Ok(())
 }
 
 /// Returns when `nodes` serve, whatever the other nodes do.

@@ -51,7 +51,7 @@ pub struct HealthTable {
     nodes: RwLock<BTreeMap<NodeKey, watch::Sender<Health>>>,
     /// Changes whenever somebody goes by the table.
     used: watch::Sender<()>,
-    /// When each node was last started.
+    /// When each node that has a process was started.
     started: watch::Sender<BTreeMap<NodeKey, Instant>>,
 }
 
@@ -132,6 +132,7 @@ impl HealthTable {
 
     /// The node's process has ended: no need to wait for probes.
     pub fn gone(&self, node: &NodeKey) {
+        self.started.send_modify(|started| _ = started.remove(node));
         self.set(node, |health| {
             *health = Health {
                 ready: false,
@@ -153,6 +154,8 @@ impl HealthTable {
     }
 
     fn answered(&self, node: &NodeKey, ready: Option<bool>) {
+        // While a node has no process, only another program can respond on its port.
+        let ready = ready.filter(|_| self.started.borrow().contains_key(node));
         self.set(node, |health| {
             *health = match ready {
                 Some(ready) => Health { ready, silent: 0 },
@@ -198,6 +201,23 @@ async fn until_wanted(used: &mut watch::Receiver<()>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_response_counts_only_while_the_node_has_a_process() {
+        let node = NodeKey::new(&"us-east-1".parse().unwrap(), 1);
+        let table = HealthTable::default();
+        table.add(node.clone());
+        let is_ready_after_response = || {
+            table.answered(&node, Some(true));
+            table.is_ready(&node)
+        };
+        assert!(!is_ready_after_response());
+        table.note_start(&node);
+        assert!(is_ready_after_response());
+        table.gone(&node);
+        assert!(!is_ready_after_response());
+        assert!(table.follow(&node).unwrap().borrow().is_lost());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn probes_are_seldom_while_nobody_goes_by_them() {

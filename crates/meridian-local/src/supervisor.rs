@@ -23,6 +23,7 @@ use crate::{
     layout::{Cluster, RegionPlan},
     links::Links,
     node_key::NodeKey,
+    ports,
     process::Launcher,
     protocol::{Action, Reply, Request},
     report::{NodeReport, ProcessState, RegionReport, Report},
@@ -312,11 +313,21 @@ impl Supervisor {
         let launcher = self.launcher.clone();
         let events = self.events.clone();
         let generation = self.generations + 1;
+        let plan = self.cluster.nodes().find(|(key, _)| key == node);
+        let api_port = plan.map(|(_, plan)| plan.api);
         let slot = self.slot(node)?;
+        slot.started = Instant::now();
+        // Until the node had failed to bind, the other program would respond to probes in its
+        // place. The ports of a new node have just been checked.
+        if let Some(port) = api_port.filter(|port| slot.generation > 0 && !ports::is_free(*port)) {
+            let how = format!("another program has taken its port {port}");
+            slot.state = ProcessState::Exited { how };
+            self.plan_restart(node);
+            return Ok(());
+        }
         slot.process = Some(launcher.spawn(node, &slot.disturbance, generation, events)?);
         slot.state = ProcessState::Running;
         slot.generation = generation;
-        slot.started = Instant::now();
         slot.start_when_ended = false;
         slot.met_full_disk = slot.disturbance.disk_full;
         self.generations = generation;
@@ -325,14 +336,16 @@ impl Supervisor {
     }
 
     fn ended(&mut self, node: &NodeKey, generation: u64, status: io::Result<ExitStatus>) {
-        // Before a next process starts: the last answer to a probe was the old one's, and would
-        // make the new one look ready.
-        self.health.gone(node);
-        let Ok(slot) = self.slot(node) else { return };
+        let Some(slot) = self.nodes.get_mut(node) else {
+            return;
+        };
         // Its successor runs already: the end of the old process is no news.
         if slot.generation != generation {
             return;
         }
+        // Before a next process starts: the last answer to a probe was the old one's, and would
+        // make the new one look ready.
+        self.health.gone(node);
         slot.process = None;
         if std::mem::take(&mut slot.start_when_ended) {
             return self.start_again(node);

@@ -35,9 +35,6 @@ pub(super) async fn run(command: &InjectCommand) -> Result<(), Error> {
         Fault::Call(fault) => faults::resolve_keys(&dir, fault).await?,
         _ => Vec::new(),
     };
-    if let (Some(_), Fault::Process { nodes, .. }) = (wait, &fault) {
-        faults::check_ports(&dir, nodes).await?;
-    }
     let record = faults::inject(&dir, fault, spec.seed()).await?;
     if let (Some(wait), Fault::Process { nodes, .. }) = (wait, &record.fault) {
         faults::await_serving(&dir, nodes, *wait).await?;

@@ -193,6 +193,32 @@ async fn node_that_dies_is_started_again_where_asked() {
 }
 
 #[tokio::test]
+async fn node_does_not_start_while_another_program_has_its_port() {
+    for restart in [Restart::Never, Restart::Backoff] {
+        let rig = rig(PATIENT, restart);
+        let other = std::net::TcpListener::bind(rig.node().await.api).unwrap();
+        let port = other.local_addr().unwrap().port();
+        rig.fault(Action::Kill).await;
+        assert_eq!(rig.fault(Action::Start).await, Reply::Done);
+        let node = rig.until(|node| node.process != ProcessState::Killed).await;
+        let how = format!("another program has taken its port {port}");
+        assert_eq!(
+            (node.process, node.pid),
+            (ProcessState::Exited { how }, None)
+        );
+
+        drop(other);
+        if restart == Restart::Never {
+            // A child that another test is starting has a copy of the socket until its exec.
+            rig.until(|_| ports::is_free(port)).await;
+            rig.fault(Action::Start).await;
+        }
+        rig.until(|node| node.pid.is_some()).await;
+        rig.end().await;
+    }
+}
+
+#[tokio::test]
 async fn paused_node_stops_with_the_cluster() {
     let rig = rig(PATIENT, Restart::Never);
     let pid = rig.node().await.pid.unwrap();
