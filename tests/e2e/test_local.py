@@ -77,7 +77,7 @@ def test_another_program_on_the_port_of_a_node_is_not_taken_for_it(small):
         node = small.nodes(region)[0]
         other.shutdown()
     for failure in failures:
-        assert failure.returncode == 1 and f"another program has taken its port {port}" in failure.stderr
+        assert failure.returncode == 1 and f"its port {port} is taken by another program" in failure.stderr
     assert not node["ready"]
     small.local("start", region, "--wait")
     # The node's own process may still have the port while it exits.
@@ -104,6 +104,7 @@ def test_a_recovery_by_hand_is_told_that_a_local_cluster_cannot_take_the_region_
     assert "after a restore" in small.local("up", "--detach", check=False).stderr
     (small.data_dir / "cluster.json").write_text("{")
     assert "cannot start again" in meridian(*restore, config, check=False).stderr
+    assert "local cluster" not in meridian(*restore, copy, check=False).stderr
 
 
 def test_a_request_rate_that_cannot_work_is_explained(small, monkeypatch):

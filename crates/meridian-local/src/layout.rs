@@ -345,8 +345,11 @@ impl DataDir {
         let dir = Self(path.ancestors().nth(3)?.to_owned());
         let is_listed = match Cluster::load(&dir) {
             Ok(cluster) => cluster?.nodes().any(|it| dir.node_config(&it.0) == path),
-            // There is a cluster here, and its file cannot tell that the node is not its own.
-            Err(_) => true,
+            // The file may also be another program's, so the layout decides.
+            Err(_) => {
+                let node_dir = path.parent()?.file_name()?.to_str()?;
+                node_dir.starts_with("node-") && path.ends_with("meridian.toml")
+            }
         };
         is_listed.then_some(dir)
     }

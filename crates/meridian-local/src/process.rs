@@ -68,10 +68,7 @@ impl Launcher {
         generation: u64,
         events: mpsc::UnboundedSender<Event>,
     ) -> Result<NodeProcess, Error> {
-        let path = self.dir.node_log(node);
-        let mut log = open_log(&path)?;
-        writeln!(log, "{START_MARK}{node} at {}", now().to_rfc3339())
-            .map_err(io_error("write", &path))?;
+        let log = self.begin_log(node)?;
         let mut command = self.command(node, &log)?;
         if *disturbance != Disturbance::default() {
             command.arg("--disturbance").arg(disturbance.line());
@@ -101,6 +98,21 @@ impl Launcher {
             });
         });
         Ok(NodeProcess { pid, orders })
+    }
+
+    /// Records why `node` is not started, so that its log does not end with an earlier process.
+    pub(crate) fn log_refusal(&self, node: &NodeKey, why: &str) -> Result<(), Error> {
+        tracing::warn!(%node, why, "cannot start a node");
+        writeln!(self.begin_log(node)?, "not started: {why}")
+            .map_err(io_error("write", &self.dir.node_log(node)))
+    }
+
+    fn begin_log(&self, node: &NodeKey) -> Result<File, Error> {
+        let path = self.dir.node_log(node);
+        let mut log = open_log(&path)?;
+        writeln!(log, "{START_MARK}{node} at {}", now().to_rfc3339())
+            .map_err(io_error("write", &path))?;
+        Ok(log)
     }
 
     fn command(&self, node: &NodeKey, log: &File) -> Result<Command, Error> {

@@ -316,22 +316,24 @@ impl Supervisor {
         let plan = self.cluster.nodes().find(|(key, _)| key == node);
         let api_port = plan.map(|(_, plan)| plan.api);
         let slot = self.slot(node)?;
-        slot.started = Instant::now();
-        // Until the node had failed to bind, the other program would respond to probes in its
-        // place. The ports of a new node have just been checked.
-        if let Some(port) = api_port.filter(|port| slot.generation > 0 && !ports::is_free(*port)) {
-            let how = format!("another program has taken its port {port}");
+        // Until the node had failed to bind, another program would respond to probes in its place.
+        if let Some(port) = api_port.filter(|port| !ports::is_free(*port)) {
+            let how = format!("its port {port} is taken by another program");
+            launcher.log_refusal(node, &how)?;
             slot.state = ProcessState::Exited { how };
-            self.plan_restart(node);
-            return Ok(());
+        } else {
+            slot.process = Some(launcher.spawn(node, &slot.disturbance, generation, events)?);
+            slot.state = ProcessState::Running;
         }
-        slot.process = Some(launcher.spawn(node, &slot.disturbance, generation, events)?);
-        slot.state = ProcessState::Running;
         slot.generation = generation;
+        slot.started = Instant::now();
         slot.start_when_ended = false;
         slot.met_full_disk = slot.disturbance.disk_full;
+        match slot.process {
+            Some(_) => self.health.note_start(node),
+            None => self.plan_restart(node),
+        }
         self.generations = generation;
-        self.health.note_start(node);
         Ok(())
     }
 

@@ -194,28 +194,29 @@ async fn node_that_dies_is_started_again_where_asked() {
 
 #[tokio::test]
 async fn node_does_not_start_while_another_program_has_its_port() {
-    for restart in [Restart::Never, Restart::Backoff] {
-        let rig = rig(PATIENT, restart);
-        let other = std::net::TcpListener::bind(rig.node().await.api).unwrap();
-        let port = other.local_addr().unwrap().port();
-        rig.fault(Action::Kill).await;
-        assert_eq!(rig.fault(Action::Start).await, Reply::Done);
-        let node = rig.until(|node| node.process != ProcessState::Killed).await;
-        let how = format!("another program has taken its port {port}");
-        assert_eq!(
-            (node.process, node.pid),
-            (ProcessState::Exited { how }, None)
-        );
+    let rig = rig(PATIENT, Restart::Backoff);
+    let other = std::net::TcpListener::bind(rig.node().await.api).unwrap();
+    let port = other.local_addr().unwrap().port();
+    rig.fault(Action::Kill).await;
+    assert_eq!(rig.fault(Action::Start).await, Reply::Done);
+    let node = rig.until(|node| node.process != ProcessState::Killed).await;
+    let how = format!("its port {port} is taken by another program");
+    assert!(rig.log().ends_with(&format!("not started: {how}\n")));
+    assert_eq!(node.process, ProcessState::Exited { how });
+    assert_eq!(node.pid, None);
 
-        drop(other);
-        if restart == Restart::Never {
-            // A child that another test is starting has a copy of the socket until its exec.
-            rig.until(|_| ports::is_free(port)).await;
-            rig.fault(Action::Start).await;
-        }
-        rig.until(|node| node.pid.is_some()).await;
-        rig.end().await;
+    // A refused start cancels earlier timers, or each would begin a series of restarts of its own.
+    for _ in 0..100 {
+        let (node, generation) = (rig.node.clone(), 1);
+        rig.events
+            .send(Event::Restart { node, generation })
+            .unwrap();
     }
+    assert!(rig.node().await.restarts < 100);
+
+    drop(other);
+    rig.until(|node| node.pid.is_some()).await;
+    rig.end().await;
 }
 
 #[tokio::test]
