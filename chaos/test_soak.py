@@ -3,8 +3,8 @@
 The test runs for an hour; MERIDIAN_SOAK_SECONDS sets another duration. Node 1 is the one that is measured. It is
 paused and cut off, but never killed, since a restart would hide a leak.
 
-A node keeps the newest entries of its log in memory until a snapshot replaces them, which happens every 4,096 entries.
-So memory rises and falls with that period, and each quarter of the run must contain more than one period.
+A node takes a snapshot and purges its log every 4,096 entries. Memory rises and falls with that period, and levels off
+only after about five periods. A run of 20 minutes therefore needs a machine that is not overloaded.
 """
 
 import os
