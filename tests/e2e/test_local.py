@@ -6,6 +6,7 @@ import socket
 import threading
 
 import pytest
+from botocore.exceptions import ClientError
 from harness import settings
 from harness.clients import gateway, multi_region_key
 from harness.cluster import Cluster, meridian, wait_until
@@ -74,11 +75,15 @@ def test_another_program_on_the_port_of_a_node_is_not_taken_for_it(small):
     with http.server.ThreadingHTTPServer((host, int(port)), AlwaysReady) as other:
         threading.Thread(target=other.serve_forever, daemon=True).start()
         failures = [small.local(*command, check=False) for command in (("start", region, "--wait"), ("heal", "--all"))]
+        unawaited = small.local("start", region)
         node = small.nodes(region)[0]
+        with pytest.raises(ClientError, match="ServiceUnavailableException") as call:
+            gateway(small, region).list_keys()
         other.shutdown()
     for failure in failures:
         assert failure.returncode == 1 and f"its port {port} is taken by another program" in failure.stderr
-    assert not node["ready"]
+    assert f"warning: {region}/1 failed to start (its port {port}" in unawaited.stdout
+    assert not node["ready"] and "outcome" not in str(call.value)
     small.local("start", region, "--wait")
     # The node's own process may still have the port while it exits.
     for verb in ("kill", "stop"):

@@ -18,6 +18,7 @@ use crate::{
     operator::LocalOperator,
     protocol::{AwaitedState, Reply, Request},
     readiness::readiness,
+    report::ProcessState,
     target::{Selector, Side, Target},
 };
 
@@ -113,6 +114,21 @@ async fn target_nodes(
         Selector::All | Selector::Id(_) => None,
     };
     Ok(target.resolve(cluster, leader)?)
+}
+
+/// Describes those of `nodes` that are already known not to have started.
+pub(crate) async fn failed_starts(dir: &DataDir, nodes: &[NodeKey]) -> Result<Vec<String>, Error> {
+    let report = control::report(dir).await?;
+    let failed = report.nodes().filter_map(|(region, node)| {
+        let key = NodeKey::new(&region.name, node.id);
+        match &node.process {
+            ProcessState::Exited { how } if nodes.contains(&key) => {
+                Some(format!("{key} failed to start ({how})"))
+            }
+            _ => None,
+        }
+    });
+    Ok(failed.collect())
 }
 
 /// Returns when `nodes` serve, whatever the other nodes do.

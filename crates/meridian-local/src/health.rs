@@ -36,6 +36,8 @@ pub struct Health {
     pub ready: bool,
     /// Probes in a row without any answer.
     pub silent: u32,
+    /// The node has no process, so whatever responds on its port is another program.
+    pub is_down: bool,
 }
 
 impl Health {
@@ -51,7 +53,7 @@ pub struct HealthTable {
     nodes: RwLock<BTreeMap<NodeKey, watch::Sender<Health>>>,
     /// Changes whenever somebody goes by the table.
     used: watch::Sender<()>,
-    /// When each node that has a process was started.
+    /// When each node was last started.
     started: watch::Sender<BTreeMap<NodeKey, Instant>>,
 }
 
@@ -93,6 +95,7 @@ impl HealthTable {
 
     /// Makes the probes of a node frequent until it serves.
     pub fn note_start(&self, node: &NodeKey) {
+        self.set(node, |health| health.is_down = false);
         self.started
             .send_modify(|started| _ = started.insert(node.clone(), Instant::now()));
     }
@@ -132,11 +135,11 @@ impl HealthTable {
 
     /// The node's process has ended: no need to wait for probes.
     pub fn gone(&self, node: &NodeKey) {
-        self.started.send_modify(|started| _ = started.remove(node));
         self.set(node, |health| {
             *health = Health {
                 ready: false,
                 silent: LOST_AFTER,
+                is_down: true,
             }
         });
     }
@@ -154,16 +157,10 @@ impl HealthTable {
     }
 
     fn answered(&self, node: &NodeKey, ready: Option<bool>) {
-        // While a node has no process, only another program can respond on its port.
-        let ready = ready.filter(|_| self.started.borrow().contains_key(node));
         self.set(node, |health| {
-            *health = match ready {
-                Some(ready) => Health { ready, silent: 0 },
-                None => Health {
-                    ready: false,
-                    silent: health.silent.saturating_add(1),
-                },
-            };
+            let ready = ready.filter(|_| !health.is_down);
+            health.ready = ready == Some(true);
+            health.silent = ready.map_or(health.silent.saturating_add(1), |_| 0);
         });
     }
 }
@@ -211,12 +208,11 @@ mod tests {
             table.answered(&node, Some(true));
             table.is_ready(&node)
         };
-        assert!(!is_ready_after_response());
-        table.note_start(&node);
-        assert!(is_ready_after_response());
         table.gone(&node);
         assert!(!is_ready_after_response());
         assert!(table.follow(&node).unwrap().borrow().is_lost());
+        table.note_start(&node);
+        assert!(is_ready_after_response());
     }
 
     #[tokio::test(start_paused = true)]

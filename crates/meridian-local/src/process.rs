@@ -103,7 +103,8 @@ impl Launcher {
     /// Records why `node` is not started, so that its log does not end with an earlier process.
     pub(crate) fn log_refusal(&self, node: &NodeKey, why: &str) -> Result<(), Error> {
         tracing::warn!(%node, why, "cannot start a node");
-        writeln!(self.begin_log(node)?, "not started: {why}")
+        let advice = format!("Once that is fixed, run `meridian local start {node}`");
+        writeln!(self.begin_log(node)?, "not started: {why}. {advice}")
             .map_err(io_error("write", &self.dir.node_log(node)))
     }
 

@@ -329,9 +329,11 @@ impl Supervisor {
         slot.started = Instant::now();
         slot.start_when_ended = false;
         slot.met_full_disk = slot.disturbance.disk_full;
-        match slot.process {
-            Some(_) => self.health.note_start(node),
-            None => self.plan_restart(node),
+        if slot.process.is_some() {
+            self.health.note_start(node);
+        } else {
+            self.health.gone(node);
+            self.plan_restart(node);
         }
         self.generations = generation;
         Ok(())

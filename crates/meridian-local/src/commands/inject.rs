@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::{
     commands::flags::OutputArgs,
     error::Error,
-    fault::{Fault, FaultRecord},
+    fault::{Action, Fault, FaultRecord},
     fault_spec::{FaultSpec, ResolveError},
     faults,
     node_key::NodeKey,
@@ -31,13 +31,18 @@ pub(super) async fn run(command: &InjectCommand) -> Result<(), Error> {
         Err(ResolveError::Cluster(error)) => return Err(error),
         Err(usage) => clap::Error::raw(ErrorKind::InvalidValue, format!("{usage}\n")).exit(),
     };
-    let warnings = match &mut fault {
+    let mut warnings = match &mut fault {
         Fault::Call(fault) => faults::resolve_keys(&dir, fault).await?,
         _ => Vec::new(),
     };
     let record = faults::inject(&dir, fault, spec.seed()).await?;
     if let (Some(wait), Fault::Process { nodes, .. }) = (wait, &record.fault) {
         faults::await_serving(&dir, nodes, *wait).await?;
+    }
+    if let Fault::Process { action, nodes } = &record.fault
+        && *action == Action::Start
+    {
+        warnings = faults::failed_starts(&dir, nodes).await?;
     }
     let mut text = record.description.replacen("  ", ": ", 1);
     if record.active {

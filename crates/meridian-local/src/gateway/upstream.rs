@@ -100,6 +100,9 @@ impl Upstream {
         mut request: Request<Outgoing>,
     ) -> Result<Response<Incoming>, SendError> {
         self.table.note_use();
+        if self.health.as_ref().is_some_and(|it| it.borrow().is_down) {
+            return Err(SendError::NotSent(Box::new(request)));
+        }
         let way = Way::of(&request);
         while let Some(sender) = self.idle_sender(&way) {
             match self.send_over(sender, &way, request).await {

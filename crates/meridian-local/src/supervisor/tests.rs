@@ -201,7 +201,7 @@ async fn node_does_not_start_while_another_program_has_its_port() {
     assert_eq!(rig.fault(Action::Start).await, Reply::Done);
     let node = rig.until(|node| node.process != ProcessState::Killed).await;
     let how = format!("its port {port} is taken by another program");
-    assert!(rig.log().ends_with(&format!("not started: {how}\n")));
+    assert!(rig.log().contains(&format!("not started: {how}")));
     assert_eq!(node.process, ProcessState::Exited { how });
     assert_eq!(node.pid, None);
 
