@@ -131,7 +131,8 @@ pub enum Failure {
     /// A record that is too new, or that somebody has changed.
     #[error(
         "no other Region stores a matching hash of record `{0}`: it was altered, or it is new and \
-         you can try again in a few seconds"
+         you can try again in a few seconds. With only one Region, no record can be proved: add a \
+         Region or a witness"
     )]
     NotRemembered(String),
     /// The operator's directory has no address of a voting Region.

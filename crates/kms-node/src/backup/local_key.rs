@@ -24,8 +24,10 @@ pub fn local_recipient_advice(key: &Path) -> String {
 /// key, if the node found one at its start.
 pub(crate) fn local_refusal_advice(own: Option<(&Path, impl Display)>) -> String {
     let Some((key, id)) = own else {
-        return ", and started without the local cluster's own backup key: put `pki/recovery.key` \
-                back, or create it with `meridian backup key`, before its next start"
+        return ", and started without the local cluster's own backup key. If `pki/recovery.key` \
+                is still missing, put it back, or create it with `meridian backup key`. It takes \
+                effect only after `local down` and `local up`, which deletes a cluster that was \
+                started with --wipe"
             .to_owned();
     };
     let if_replaced = match key.exists() {
