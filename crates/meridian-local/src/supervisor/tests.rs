@@ -206,8 +206,9 @@ async fn node_does_not_start_while_another_program_has_its_port() {
     assert_eq!(node.pid, None);
 
     // A refused start cancels earlier timers, or each would begin a series of restarts of its own.
+    let generation = 1;
     for _ in 0..100 {
-        let (node, generation) = (rig.node.clone(), 1);
+        let node = rig.node.clone();
         rig.events
             .send(Event::Restart { node, generation })
             .unwrap();
