@@ -13,7 +13,10 @@ use crate::{
         uncovered,
     },
     settings::{Grant, KeySettings, RegionalKey},
-    substitution::{CanonicalForm, CanonicalSet, may_tell_apart, translate, translate_policy},
+    substitution::{
+        CanonicalForm, CanonicalSet, may_break_failover, may_tell_apart, translate,
+        translate_policy,
+    },
 };
 
 /// How a Region differs from the reference Region. Expected values have their Region substituted.
@@ -122,7 +125,7 @@ pub(crate) fn is_undecidable(source: &KeySettings, target: &KeySettings) -> bool
     let mut active = [source, target]
         .into_iter()
         .flat_map(|it| elements(&effective_policy(&it.policy, &it.key.region)));
-    active.any(|it| may_tell_apart(&it, [&source.key.region, &target.key.region]))
+    active.any(|it| may_break_failover(&it, [&source.key.region, &target.key.region]))
 }
 
 fn tags(source: &KeySettings, target: &KeySettings) -> Vec<Difference> {

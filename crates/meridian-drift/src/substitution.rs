@@ -4,7 +4,7 @@
 //! service that calls KMS with its resource. Encryption contexts, tags and the caller's attributes
 //! are the same in every Region, whatever Region their values mention.
 
-use kms_types::Region;
+use kms_types::{GrantOperation, Region};
 use serde_json::Value;
 use std::{collections::BTreeSet, ops::Range};
 use wildmatch::WildMatch;
@@ -152,6 +152,40 @@ pub(crate) fn translate_policy(policy: &Value, from: &str, to: &str) -> Value {
 /// Returns whether the body of a scoped statement may tell two Regions apart in a way that is
 /// neither translated nor evaluated.
 pub(crate) fn may_tell_apart(body: &Value, regions: [&str; 2]) -> bool {
+    may_depend_on_region(body, regions) || depends_on_key_type(body)
+}
+
+/// Like [`may_tell_apart`], but ignores rules on how a primary or a replica is administered, such
+/// as "never delete the primary". Those are meant to follow a promotion.
+pub(crate) fn may_break_failover(body: &Value, regions: [&str; 2]) -> bool {
+    may_depend_on_region(body, regions) || depends_on_key_type(body) && covers_client_action(body)
+}
+
+fn depends_on_key_type(body: &Value) -> bool {
+    conditions(body).any(|(key, _)| key.eq_ignore_ascii_case("kms:MultiRegionKeyType"))
+        || body
+            .to_string()
+            .to_lowercase()
+            .contains("${kms:multiregionkeytype")
+}
+
+/// Clients and AWS services can work with a grant alone, so its operations are those that they
+/// need. The statement must be normalized, which puts its actions in lower case.
+fn covers_client_action(statement: &Value) -> bool {
+    GrantOperation::ALL.iter().any(|operation| {
+        let action = format!("kms:{operation}").to_lowercase();
+        let is_in = |patterns: &Value| {
+            let mut patterns = as_list(patterns).iter().filter_map(Value::as_str);
+            patterns.any(|pattern| WildMatch::new(pattern).matches(&action))
+        };
+        match statement.get("NotAction") {
+            Some(excepted) => !is_in(excepted),
+            None => statement.get("Action").is_some_and(is_in),
+        }
+    })
+}
+
+fn may_depend_on_region(body: &Value, regions: [&str; 2]) -> bool {
     let mut has_pattern = false;
     let rest = rewrite(body, |values, _| {
         // In a regional value, this variable stands for every Region alike.
@@ -170,13 +204,13 @@ pub(crate) fn may_tell_apart(body: &Value, regions: [&str; 2]) -> bool {
         has_pattern |= first.is_none() || first != second;
         values.into_iter().map(|it| it.0).collect()
     });
-    let scope_keys = ["aws:requestedregion", "kms:multiregionkeytype"];
+    let region_key = "aws:requestedregion";
     let text = rest.to_string().to_lowercase();
     has_pattern
-        || conditions(body).any(|(key, _)| scope_keys.contains(&key.to_lowercase().as_str()))
+        || conditions(body).any(|(key, _)| key.eq_ignore_ascii_case(region_key))
         || REGIONAL_CONDITION_KEYS
             .iter()
-            .chain(&scope_keys)
+            .chain([&region_key])
             .any(|key| text.contains(&format!("${{{key}")))
 }
 

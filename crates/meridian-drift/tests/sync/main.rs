@@ -143,7 +143,62 @@ fn policies_that_require_their_own_region_are_the_same_and_can_be_tightened() {
 }
 
 #[test]
-fn a_condition_on_the_key_type_is_never_the_same() {
+fn a_shared_condition_on_the_key_type_is_doubted_only_for_the_actions_of_clients() {
+    let of_clients = [
+        "*",
+        "kms:*",
+        "KMS:decrypt",
+        "kms:De*",
+        "kms:*Key",
+        "kms:Get*",
+        "kms:?ign",
+        "kms:ReEncrypt*",
+        "kms:GenerateDataKey*",
+        "kms:CreateGrant",
+        "kms:DescribeKey",
+        "kms:VerifyMac",
+    ];
+    let of_administrators = [
+        "kms:ScheduleKeyDeletion",
+        "kms:*Deletion",
+        "kms:Delete*",
+        "kms:Disable*",
+        "kms:ReplicateKey",
+        "kms:UpdatePrimaryRegion",
+        "kms:Put*",
+        "s3:*",
+    ];
+    let actions = [&of_clients[..], &of_administrators].concat();
+    let cases = (vec(prop::sample::select(actions), 1..3), any::<[bool; 3]>());
+    check(
+        2,
+        cases,
+        |(actions, [is_deny, is_negated, is_variable]), count| {
+            let mut statement = match is_variable {
+                true => conditional(
+                    "StringEquals",
+                    "aws:PrincipalTag/type",
+                    json!("${kms:MultiRegionKeyType}"),
+                ),
+                false => conditional("StringEquals", "kms:MultiRegionKeyType", json!("PRIMARY")),
+            };
+            statement["Effect"] = if is_deny { "Deny" } else { "Allow" }.into();
+            statement.as_object_mut().unwrap().remove("Action");
+            statement[if is_negated { "NotAction" } else { "Action" }] = json!(actions);
+            let affects_clients = match is_negated {
+                true => !actions.contains(&"*") && !actions.contains(&"kms:*"),
+                false => actions.iter().any(|action| of_clients.contains(action)),
+            };
+            let replicas = pair(&[&statement], &[&statement]);
+            assert_eq!(is_same(&replicas, 0, 1), !affects_clients, "{statement}");
+            assert!(!is_same(&pair(&[&statement], &[]), 0, 1));
+            count(if affects_clients { "doubted" } else { "same" });
+        },
+    );
+}
+
+#[test]
+fn a_condition_on_the_key_type_for_all_actions_is_never_the_same() {
     let [primary, replica] = ["PRIMARY", "REPLICA"]
         .map(|it| conditional("StringEquals", "kms:MultiRegionKeyType", json!(it)));
     assert!(!is_same(&pair(&[&primary], &[&replica]), 0, 1));
