@@ -176,6 +176,6 @@ pub async fn announce_nodes(
         .map(drop)
 }
 
-fn unreadable(error: impl ToString) -> OperatorError {
+pub(crate) fn unreadable(error: impl ToString) -> OperatorError {
     OperatorError::OtherAnswer(error.to_string())
 }

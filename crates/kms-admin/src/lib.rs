@@ -14,6 +14,7 @@ pub mod node_file;
 pub mod operator;
 mod order;
 mod order_action;
+pub mod readmission;
 mod service;
 mod tls;
 

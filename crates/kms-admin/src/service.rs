@@ -66,6 +66,8 @@ pub trait AdminHandler: Send + Sync + 'static {
     async fn found(&self, request: pb::FoundRequest) -> Reply<pb::ChangeReply>;
     /// Adds a learner and waits until it has caught up.
     async fn add_node(&self, request: pb::AddNodeRequest) -> Reply<pb::ChangeReply>;
+    /// Stores the order that readmits a member, or returns the statement to sign.
+    async fn readmit_node(&self, request: pb::ReadmitNodeRequest) -> Reply<pb::ReadmitNodeReply>;
     /// Makes a learner a voter.
     async fn promote_node(&self, request: pb::NodeRequest) -> Reply<pb::ChangeReply>;
     /// What a command would take away that does not come back.
@@ -369,6 +371,8 @@ calls! {
         found(FoundRequest) -> ChangeReply;
         /// Adds a learner and waits until it has caught up.
         add_node(AddNodeRequest) -> ChangeReply, LONG_ADMIN_TIMEOUT;
+        /// Stores the order that readmits a member, or returns the statement to sign.
+        readmit_node(ReadmitNodeRequest) -> ReadmitNodeReply;
         /// Makes a learner a voter.
         promote_node(NodeRequest) -> ChangeReply;
         /// What a command would take away that does not come back.

@@ -14,6 +14,7 @@ pub(crate) mod invitation;
 mod key_stop;
 mod last_use;
 mod promotion;
+mod readmission;
 mod records;
 mod recovery;
 mod regions;
@@ -205,6 +206,10 @@ impl AdminHandler for Admin {
             },
         )
         .await
+    }
+
+    async fn readmit_node(&self, request: pb::ReadmitNodeRequest) -> Reply<pb::ReadmitNodeReply> {
+        self.take_readmission(request).await
     }
 
     async fn promote_node(&self, request: pb::NodeRequest) -> Reply<pb::ChangeReply> {

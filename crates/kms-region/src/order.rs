@@ -6,8 +6,8 @@
 //! from it (invariant K1).
 
 use kms_state::{
-    ControlRecord, DeploymentFact, Directory, DirectoryChange, OperatorKey, Restriction,
-    RestrictionStage, SignedOrder, State, TrustRoot, decode, encode,
+    ControlRecord, DeploymentFact, Directory, DirectoryChange, NodeReadmission, OperatorKey,
+    Restriction, RestrictionStage, SignedOrder, State, TrustRoot, decode, encode,
 };
 use kms_types::{DeploymentId, Incarnation, KeyId, Region, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -84,6 +84,8 @@ pub enum OrderedAction {
         /// The SHA-256 of the encoded secrets.
         digest: [u8; 32],
     },
+    /// Lets a node that was removed sign backups again.
+    ReadmitNode(NodeReadmission),
 }
 
 /// Tells operators' signatures from others; nothing in here knows certificates.
@@ -168,7 +170,8 @@ impl Order {
             | OrderedAction::Restrict { .. }
             | OrderedAction::Deployment(_)
             | OrderedAction::RescueKey { .. }
-            | OrderedAction::RestoreSecrets { .. } => false,
+            | OrderedAction::RestoreSecrets { .. }
+            | OrderedAction::ReadmitNode(_) => false,
         }
     }
 

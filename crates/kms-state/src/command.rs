@@ -616,6 +616,13 @@ pub enum Command {
         /// The notices to delete, if they are unchanged.
         remove: Vec<(String, crate::Notice)>,
     },
+    /// Stores a verified order that readmits a node. Needs [`Level::READMISSIONS`].
+    ReadmitNode {
+        /// The key of the node's certificate.
+        key: kms_crypto::KeyPin,
+        /// The operator's order.
+        order: crate::SignedOrder,
+    },
 }
 
 thread_local! {
@@ -735,6 +742,7 @@ impl Command {
             Self::ApplyDeploymentOrders { .. } => "ApplyDeploymentOrders",
             Self::RecordProfile { .. } => "RecordProfile",
             Self::ChangeNotices { .. } => "ChangeNotices",
+            Self::ReadmitNode { .. } => "ReadmitNode",
             Self::RevokeOperator { .. } => "RevokeOperator",
             Self::MergeRegisters { .. } => "MergeRegisters",
             Self::FinishSurvey { .. } => "FinishSurvey",

@@ -52,10 +52,13 @@ impl Level {
     pub const NOTICES: Self = Self(7);
     /// Hints and pulls between Regions carry a digest of the committed records.
     pub const RECORD_DIGESTS: Self = Self(7);
+
+    /// A Region records each removal of a node, and the operator's order that readmits it.
+    pub const READMISSIONS: Self = Self(8);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.
-    pub const NEWEST: Self = Self::SIGNED_BACKUPS;
+    pub const NEWEST: Self = Self::READMISSIONS;
 
     /// Its number, from 1.
     pub const fn number(self) -> u32 {

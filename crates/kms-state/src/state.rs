@@ -21,6 +21,7 @@ mod notices;
 mod positions;
 mod profile;
 mod proposals;
+mod readmissions;
 mod registers;
 mod restoration;
 mod restoration_effects;
@@ -39,6 +40,7 @@ pub use keys::Deadline;
 pub(crate) use meta::{DirectoryRegister, Meta};
 pub use notices::Notice;
 pub(crate) use proposals::Remembered;
+pub use readmissions::NodeReadmission;
 pub use restoration::{Restoration, RestoredKeys, RestoredPlace};
 pub use restoration_effects::RestorationEffect;
 pub(crate) use table::{Record, StoredTable, changes_between};
@@ -123,6 +125,7 @@ table::tables! {
         seen_states: ancestry::SeenStates,
         former_nodes: ancestry::FormerNodes,
         notices: notices::Notices,
+        readmissions: readmissions::Readmissions,
     }
 }
 

@@ -65,6 +65,17 @@ impl Group {
         members.values().filter(|peer| peer.key.is_none()).count()
     }
 
+    /// Returns a member's pinned key. Until the keys are pinned, it asks the member, as pinning
+    /// will.
+    pub async fn member_key(&self, node: NodeId) -> Option<KeyPin> {
+        let peer = self.core.peer(node)?;
+        match peer.key {
+            Some(key) => Some(key),
+            None if node == self.core.node => Some(self.core.key),
+            None => self.core.client.key(node, &peer, KEY_TIMEOUT).await.ok()?,
+        }
+    }
+
     async fn pin_members(&self) -> Result<Pinned, ChangeError> {
         // A member that is removed and added meanwhile must not get its earlier place back.
         let Ok(_alone) = self.changes.try_write() else {

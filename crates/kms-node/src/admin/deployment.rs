@@ -44,16 +44,21 @@ impl Admin {
             .state)
     }
 
-    async fn apply_order(&self, signed: SignedOrder) -> Reply<pb::DeploymentReply> {
-        let state = self.linearizable_state().await?;
-        if state.level() < Level::DEPLOYMENT_ORDERS {
+    pub(super) fn require_level(&self, state: &State, needed: Level) -> Reply<()> {
+        if state.level() < needed {
             return Err(AdminError::Refused(format!(
-                "`{}` is at feature level {}, and this needs level {}: run `meridian region upgrade`",
+                "`{}` is at feature level {}, and this needs level {needed}: run `meridian region \
+                 upgrade`",
                 self.config.region,
                 state.level(),
-                Level::DEPLOYMENT_ORDERS
             )));
         }
+        Ok(())
+    }
+
+    async fn apply_order(&self, signed: SignedOrder) -> Reply<pb::DeploymentReply> {
+        let state = self.linearizable_state().await?;
+        self.require_level(&state, Level::DEPLOYMENT_ORDERS)?;
         // A revocation with a wrong date would void earlier orders, or allow later ones.
         let now_ms = kms_os::system::now().as_millis();
         let skew_ms =

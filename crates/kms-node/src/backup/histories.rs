@@ -381,6 +381,7 @@ impl<'a> ChainReader<'a> {
         let state = Recovered {
             locations,
             authenticity: signer.map_or(Authenticity::Unsigned, |_| authenticity),
+            authorities: self.authorities.to_string(),
             ..Recovered::new(
                 header.about.clone().with_provenance(provenance),
                 applied,

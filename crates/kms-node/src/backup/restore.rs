@@ -4,6 +4,7 @@
 mod node;
 mod unfinished;
 
+use kms_admin::{OperatorOrders, readmission};
 use kms_archive::ArchiveError;
 use kms_backup::{About, BackupError, Lineage};
 use kms_crypto::{CryptoError, DomainKey, KeyMaterial, KeyPin, WrappedDomainKey, material_id};
@@ -263,6 +264,8 @@ pub struct Recovered {
     pub other_incarnations: BTreeSet<Incarnation>,
     /// Who has written it.
     pub authenticity: Authenticity,
+    /// The authorities against which its signature was checked, in PEM.
+    pub authorities: String,
 }
 
 impl Recovered {
@@ -283,6 +286,7 @@ impl Recovered {
             locations: BTreeSet::new(),
             other_incarnations: BTreeSet::new(),
             authenticity: Authenticity::Direct,
+            authorities: String::new(),
         }
     }
 
@@ -308,7 +312,10 @@ impl Recovered {
         if self.authenticity != Authenticity::Direct && self.trust_level() < later.trust_level() {
             return None;
         }
-        if self.state().is_former_node(node) && !may_sign(node) {
+        if self.state().is_former_node(node)
+            && !may_sign(node)
+            && !self.is_readmitted_in(later, node)
+        {
             return Some("is signed by a node that was removed");
         }
         let is_retired = self
@@ -317,6 +324,18 @@ impl Recovered {
             .zip(authority.as_ref())
             .is_some_and(|(root, it)| kms_admin::is_retired(root, it));
         is_retired.then_some("is signed under a retired authority")
+    }
+
+    /// A removed node can write any state, so only an operator's order proves that it is back.
+    fn is_readmitted_in(&self, later: &Self, node: &KeyPin) -> bool {
+        let Some(order) = later.state().readmission_order(node) else {
+            return false;
+        };
+        // Nothing can be verified without the authority, and a forger could then use any new key.
+        let is_authentic = later.authenticity.has_unknown_authority()
+            || OperatorOrders::from_pem(later.authorities.as_bytes())
+                .is_ok_and(|operators| readmission::is_authentic(self.state(), &operators, &order));
+        is_authentic && readmission::covers(self.state(), node, &order)
     }
 
     /// Says why this state may be forged, given `other`. Every successor knows its predecessor's

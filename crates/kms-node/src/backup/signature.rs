@@ -43,6 +43,17 @@ impl Authenticity {
         }
     }
 
+    /// Returns `true` if it is signed, and no trusted authority certifies the signer.
+    pub fn has_unknown_authority(&self) -> bool {
+        matches!(
+            self,
+            Self::Signed {
+                authority: None,
+                ..
+            }
+        )
+    }
+
     /// Returns its name in JSON.
     pub fn as_str(&self) -> &'static str {
         match self {

@@ -251,6 +251,10 @@ impl State {
                 self.change_notices(add, remove);
                 Ok(Outcome::Applied)
             }
+            Command::ReadmitNode { key, order } => {
+                self.record_readmission(key, order);
+                Ok(Outcome::Applied)
+            }
             Command::RaiseLevel { to } => level::raise(self, *to),
             Command::RecordHistory {
                 region,

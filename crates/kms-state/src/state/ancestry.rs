@@ -121,5 +121,8 @@ impl State {
         if self.level() >= Level::SIGNED_BACKUPS && former != known {
             self.tables.former_nodes.put((), former);
         }
+        for key in before.difference(after) {
+            self.record_removal(key);
+        }
     }
 }

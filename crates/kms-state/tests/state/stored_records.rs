@@ -662,6 +662,43 @@ fn notices_are_golden_and_a_stale_removal_keeps_a_later_one() {
     );
 }
 
+#[test]
+fn removals_and_readmissions_are_golden_and_wait_for_their_level() {
+    let mut state = every_table();
+    let key = kms_crypto::KeyPin::of(b"node");
+    let order = kms_state::SignedOrder {
+        order: vec![1],
+        certificate: vec![2],
+        signature: vec![3],
+    };
+    let mut forms = String::new();
+    for (index, to) in [(190, Level::SIGNED_BACKUPS), (191, Level::READMISSIONS)] {
+        assert_eq!(stored_forms(&mut state, [], b"z"), "");
+        let raise = Proposal {
+            id: ProposalId::from_random([index; 16]),
+            origin: Origin::Service { node: 1 },
+            expect: None,
+            command: Command::RaiseLevel { to },
+        };
+        state.apply(index.into(), &raise);
+        state.replace_nodes(&[key].into(), &[].into());
+        writeln!(
+            forms,
+            "{}",
+            hex::encode(encode(&state.readmission_to_sign(key).unwrap()))
+        )
+        .unwrap();
+    }
+    let readmit = Command::ReadmitNode {
+        key,
+        order: order.clone(),
+    };
+    forms += &stored_forms(&mut state, [readmit], b"z");
+    insta::assert_snapshot!(forms);
+    let restored = State::restore(state.records()).unwrap();
+    assert_eq!(restored.readmission_order(&key), Some(order));
+}
+
 /// Applies commands, and returns their encodings and the rows of `tables`.
 #[cfg(test)]
 fn stored_forms(

@@ -10,7 +10,9 @@ use kms_admin::{
     admin_messages::{self as messages, cost_request::Command},
     confirm::ConfirmArgs,
     deployment::announce_nodes,
+    readmission,
 };
+use kms_state::Level;
 use kms_types::{NodeId, Region};
 
 use crate::{
@@ -158,13 +160,43 @@ impl RegionArgs {
     ) -> Result<messages::ChangeReply, Failure> {
         let add = async |leader: &mut AdminClient| leader.add_node(request.clone()).await;
         let why = "Waiting for the node to catch up; a million keys take half a minute or more.";
-        patiently(self.command(add), why).await
+        let reply = patiently(self.command(add), why).await?;
+        let node = request.node;
+        if self.readmit(node).await? == Some(Level::SIGNED_BACKUPS) {
+            kms_os::say_err!(
+                "note: if node {node} was a member before, its backups may be taken for a removed \
+                 node's. Run `meridian region upgrade`, and then `meridian node promote {node}`"
+            );
+        }
+        Ok(reply)
+    }
+
+    /// Returns the Region's feature level, or `None` after a warning.
+    async fn readmit(&self, node: NodeId) -> Result<Option<Level>, Failure> {
+        let sign = async |leader: &mut AdminClient| readmission::sign(leader, node).await;
+        let signed = self
+            .access
+            .open()?
+            .command(self.region.as_ref(), sign)
+            .await;
+        // The members have changed, so the command must not report a failure.
+        if let Err(error) = &signed {
+            kms_os::say_err!(
+                "warning: cannot store the readmission of node {node}: {}. Its backups may be \
+                 taken for a removed node's until you run `meridian node promote {node}`",
+                kms_os::error::explain(error)
+            );
+        }
+        Ok(signed.ok())
     }
 
     async fn promote(&self, node: NodeId) -> Result<messages::ChangeReply, Failure> {
         let request = messages::NodeRequest { node };
-        self.command(async |leader: &mut AdminClient| leader.promote_node(request).await)
-            .await
+        let promote = async |leader: &mut AdminClient| leader.promote_node(request).await;
+        let reply = self.command(promote).await?;
+        // `node add` may have been interrupted, or have run below level 8.
+        self.readmit(node).await?;
+        Ok(reply)
     }
 }
 

@@ -523,6 +523,12 @@ impl AdminHandler for TestAdmin {
     ) -> Result<admin::ChangeReply, AdminError> {
         Err(no_regions())
     }
+    async fn readmit_node(
+        &self,
+        _: admin::ReadmitNodeRequest,
+    ) -> Result<admin::ReadmitNodeReply, AdminError> {
+        Err(no_regions())
+    }
     async fn exposures(
         &self,
         _: admin::ExposuresRequest,

@@ -1,5 +1,7 @@
 //! Signed backups in a location to which others can add files.
 
+mod readmission;
+
 use kms_pki::{
     TlsIdentity,
     authority::{Authority, Issued, issuer::RegionIssuer},
