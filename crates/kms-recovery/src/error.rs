@@ -78,6 +78,12 @@ pub enum RecoveryError {
     SeveralHistories { region: Region, found: Vec<String> },
     #[error("no history is named `{0}`; run the command without --history to list them")]
     UnknownHistory(String),
+    #[error(
+        "the backup of `{0}` is signed under an authority that the kit does not know, so it may be \
+         forged. Check the kit and who can write to the backup location. If you trust the backup, \
+         pass --accept-unknown-authority"
+    )]
+    UnknownAuthority(Region),
     #[error("--carry-from takes a history that is left behind, and none is named `{0}`")]
     UnknownDonor(String),
     #[error("`{1}` has key {0}, but may be forged: name the history to trust with --carry-from")]

@@ -27,7 +27,7 @@ use crate::{
     kit::{Kit, draw_seed},
     plan::Plan,
     request::RecoveryRequest,
-    survey,
+    select, survey,
     verify::{self, Verification},
     write,
 };
@@ -130,6 +130,17 @@ pub async fn run(
     let findings = plan.lost.iter().flat_map(|lost| &lost.findings.0);
     let missing = findings.filter(|it| it.kind == FindingKind::Missing && it.history.is_none());
     problems.extend(missing.map(|it| format!("{}: {}", it.item, it.detail)));
+    if !request.accept_unknown_authority {
+        let checked = plan
+            .chosen
+            .iter()
+            .map(|source| select::check_authority(&source.data));
+        problems.extend(
+            checked
+                .filter_map(Result::err)
+                .map(|error| error.to_string()),
+        );
+    }
     problems.extend(survey::describe_empty(&plan.empty_locations));
     problems.extend(
         plan.unchecked

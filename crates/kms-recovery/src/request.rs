@@ -41,6 +41,8 @@ pub struct RecoveryRequest {
     pub confirm: Option<String>,
     /// Treats every Region as lost, and contacts none.
     pub rehearse: bool,
+    /// Lets a rehearsal pass with backups of an authority that the kit does not know.
+    pub accept_unknown_authority: bool,
 }
 
 /// A Region that is lost for good.

@@ -65,3 +65,12 @@ pub async fn newest(
     }
     Ok(found)
 }
+
+/// Fails for a state whose signer the kit cannot vouch for. Unsigned backups pass, because Regions
+/// below feature level 7 write no others.
+pub fn check_authority(state: &Recovered) -> Result<(), RecoveryError> {
+    match state.authenticity.has_unknown_authority() {
+        true => Err(RecoveryError::UnknownAuthority(state.about.region.clone())),
+        false => Ok(()),
+    }
+}

@@ -103,6 +103,9 @@ pub struct VerifyArgs {
     kit: Option<PathBuf>,
     #[command(flatten)]
     kit_opener: KitOpenerArgs,
+    /// Pass although the backup is signed under an authority that the kit does not know.
+    #[arg(long, conflicts_with = "key")]
+    accept_unknown_authority: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -244,6 +247,9 @@ async fn verify(args: &VerifyArgs) -> Result<(), Failure> {
             "{}\nintact and complete; all {materials} key materials decrypt\nit {signature}",
             text(backup.about())
         ),
+    }
+    if args.kit.is_some() && !args.accept_unknown_authority {
+        select::check_authority(&backup)?;
     }
     if backup.left_out().is_empty() {
         return Ok(());

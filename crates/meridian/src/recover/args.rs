@@ -84,6 +84,10 @@ pub(crate) struct RecoverArgs {
     /// contacts the deployment's nodes, and writes no backups.
     #[arg(long, conflicts_with_all = ["lost", "peers", "unsafe_in", "backup_to", "confirm", "no_wait"])]
     pub(super) rehearse: bool,
+    /// Let a rehearsal pass although a backup is signed under an authority that the kit does not
+    /// know. In a real recovery, you accept that by confirming the plan.
+    #[arg(long, requires = "rehearse", conflicts_with = "lost")]
+    accept_unknown_authority: bool,
     /// Print JSON.
     #[arg(long)]
     pub(super) json: bool,
@@ -136,6 +140,7 @@ impl RecoverArgs {
             output: self.output.clone(),
             confirm: self.confirm.clone(),
             rehearse: self.rehearse,
+            accept_unknown_authority: self.accept_unknown_authority,
             ..self.carry.request()
         }
     }
