@@ -159,6 +159,19 @@ impl FileProvider {
         Ok(name)
     }
 
+    /// Removes the named keys from the file. Fails if none would remain.
+    pub fn remove(
+        &self,
+        names: &[RecipientId],
+        entropy: &mut dyn Entropy,
+    ) -> Result<(), RootKeyError> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let kept = self.root_keys()?.without(names);
+        self.replace(&kept.ok_or_else(|| self.unverified())?, entropy)
+    }
+
     /// Removes the earlier root keys from the file. Fails unless `keep` is still the newest.
     pub fn keep_only(
         &self,

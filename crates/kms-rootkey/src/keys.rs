@@ -53,6 +53,18 @@ impl RootKeys {
         }
     }
 
+    /// Returns the other keys, or `None` if there are none.
+    pub(crate) fn without(&self, names: &[RecipientId]) -> Option<Self> {
+        let mut kept = self
+            .iter()
+            .filter(|key| !names.contains(&key.recipient()))
+            .cloned();
+        Some(Self {
+            newest: kept.next()?,
+            earlier: kept.collect(),
+        })
+    }
+
     /// The newest without the earlier ones.
     #[must_use]
     pub fn newest_alone(&self) -> Self {

@@ -82,6 +82,11 @@ impl Admin {
                 .iter()
                 .map(RecipientId::to_string)
                 .collect(),
+            retired_root_keys: state
+                .retired_root_keys()
+                .iter()
+                .map(RecipientId::to_string)
+                .collect(),
             backups_configured: Some(self.backups.is_some()),
             root_key_tokens: self.root_tokens.holding(),
             own_root_key: domain_keys::own_root_key(&self.access_keys.keyring),

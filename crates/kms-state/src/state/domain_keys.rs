@@ -72,6 +72,11 @@ impl State {
         self.succession().root_keys.get(&node).copied()
     }
 
+    /// Returns the root keys that never open the Region again.
+    pub fn retired_root_keys(&self) -> BTreeSet<RecipientId> {
+        self.succession().retired
+    }
+
     /// True for a root key that opened the Region once and never does again.
     pub fn is_root_key_retired(&self, recipient: RecipientId) -> bool {
         self.succession().retired.contains(&recipient)

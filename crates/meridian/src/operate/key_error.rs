@@ -17,6 +17,41 @@ pub enum KeyError {
         /// The Region.
         region: String,
     },
+    /// A rotation was begun with another copy of the file.
+    #[error(
+        "the Region also uses root key {key}, which `{}` lacks. Nothing was changed; first finish \
+         that rotation with `meridian root-key retire` and the file that has this key",
+        path.display()
+    )]
+    OtherRotation {
+        /// The file.
+        path: PathBuf,
+        /// The name of the key.
+        key: String,
+    },
+    /// The file's newest key is already the Region's only one.
+    #[error(
+        "nothing was retired: `{region}` already uses only the newest key of `{}`, and every copy \
+         of that key still unlocks the nodes. To replace it, run `meridian root-key rotate --file` \
+         with access to the Region, and copy the file to the nodes",
+        path.display()
+    )]
+    NothingToRetire {
+        /// The file.
+        path: PathBuf,
+        /// The Region.
+        region: String,
+    },
+    /// The key that should stay can never open the Region again.
+    #[error(
+        "nothing was retired: the newest key of `{}` is itself retired. Do not copy this file to \
+         the nodes; start from a copy of theirs",
+        path.display()
+    )]
+    NewestKeyRetired {
+        /// The file.
+        path: PathBuf,
+    },
     /// Every step succeeded, and the Region reports something else.
     #[error("the keys are not replaced: {0}. Run the command again")]
     Unverified(&'static str),

@@ -7,6 +7,7 @@ pub mod authz;
 pub mod console;
 pub(crate) mod forecast;
 mod grouping;
+mod journal_file;
 pub mod key;
 pub mod key_error;
 pub mod key_list;

@@ -1,37 +1,27 @@
 //! `meridian root-key` and `meridian domain-key`: the keys that everything in a Region lies under
 //! (docs/operate/root-keys.md).
 
+pub(super) mod plan;
+pub(super) mod retire;
+mod rotate;
 mod share_directory;
 
 use self::share_directory::ShareDirectory;
 use clap::{Args, Subcommand};
-use kms_admin::{
-    AdminClient, AdminError, OperatorError, access::Access, admin_messages as messages,
-};
-use kms_crypto::{RecipientId, ShareCount};
+use kms_admin::{AdminClient, access::Access, admin_messages as messages};
+use kms_crypto::ShareCount;
 use kms_node::keys::root_tokens;
 use kms_os::{say, system::OsEntropy};
-use kms_rootkey::{FileProvider, Opener, Recipients, RootKeyProvider};
+use kms_rootkey::{FileProvider, Opener, Recipients};
 use kms_types::Region;
-use meridian_local::layout::{Cluster, DataDir};
 use serde_json::json;
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
-use tokio::time::{Instant, sleep};
+use std::path::PathBuf;
 
 use crate::{
     failure::Failure,
     opener::{OpenerArgs, ask, read_passphrase, read_tokens, share_count},
-    operate::{key_error::KeyError, region::print_change, target::Target},
+    operate::{region::print_change, target::Target},
 };
-
-/// Nodes look at their files every second.
-const TAKEN_UP_WITHIN: Duration = Duration::from_secs(30);
-/// Nodes read their key files once a second. After this time, the file was probably not copied.
-const RELOADED_WITHIN: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// Commands of `meridian root-key`.
 #[derive(Debug, Subcommand)]
@@ -44,7 +34,7 @@ pub enum RootKeyCommand {
     Rotate(RotateArgs),
     /// Retire a Region's earlier root keys, once every node has the newest in its file. Also
     /// enrolls a key from a file without any of the Region's keys, which nodes do not do by
-    /// themselves.
+    /// themselves. Exits with 1 if there is nothing to retire.
     #[command(after_help = "Examples:
   meridian root-key retire --file root.key --admin 10.1.0.11:9101 --ca ca.pem --cert operator.pem --key-file operator.key")]
     Retire(RetireArgs),
@@ -124,8 +114,9 @@ pub struct UnlockArgs {
 /// Flags of `root-key rotate`.
 #[derive(Debug, Args)]
 pub struct RotateArgs {
-    /// A copy of the root key file that the Region's nodes have. No node is contacted [default: the
-    /// file of a Region of a local cluster].
+    /// A copy of the root key file that the Region's nodes have. If it has several keys, the
+    /// Region is asked which are retired; offline, such a file stays unchanged [default: the file
+    /// of a Region of a local cluster].
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -150,16 +141,10 @@ pub struct RetireArgs {
 /// Runs the command.
 pub async fn run(command: &RootKeyCommand) -> Result<(), Failure> {
     match command {
-        RootKeyCommand::Rotate(args) => match &args.file {
-            Some(path) => {
-                let file = args.opener.open(FileProvider::new(path))?;
-                prepare(path, &file, args.region.json)
-            }
-            None => rotate(args).await,
-        },
+        RootKeyCommand::Rotate(args) => rotate::run(args).await,
         RootKeyCommand::Seal(args) => seal(args).await,
         RootKeyCommand::Unlock(args) => unlock(args).await,
-        RootKeyCommand::Retire(args) => retire(args).await,
+        RootKeyCommand::Retire(args) => retire::run(args).await,
     }
 }
 
@@ -173,86 +158,6 @@ pub async fn run_domain_key(command: &DomainKeyCommand) -> Result<(), Failure> {
     };
     let reply = access.command(args.region.as_ref(), add).await?;
     print_change(&reply, args.json);
-    Ok(())
-}
-
-/// The newest root key of the file, a new one unless a rotation is under way.
-fn next_key(file: &FileProvider) -> Result<RecipientId, Failure> {
-    let keys = file.root_keys()?;
-    match keys.iter().count() {
-        1 => Ok(file.add(&mut OsEntropy)?),
-        _ => Ok(keys.newest().recipient()),
-    }
-}
-
-fn prepare(path: &Path, file: &FileProvider, as_json: bool) -> Result<(), Failure> {
-    let is_under_way = file.root_keys()?.iter().count() > 1;
-    let name = next_key(file)?;
-    let path = path.display();
-    if is_under_way {
-        kms_os::say_err!(
-            "No key was added: `{path}` has a rotation that `retire` has not finished."
-        );
-    }
-    if as_json {
-        say!(
-            "{}",
-            json!({ "root_key": name.to_string(), "file": path.to_string() })
-        );
-        return Ok(());
-    }
-    say!("`{path}` begins with root key {name}, followed by the earlier one.");
-    say!(
-        "Copy it over the root key file of every node of the Region, in any order: nodes reload it"
-    );
-    say!(
-        "within a second, and may restart at any time. Keep a copy off the nodes. When all have it:"
-    );
-    say!("  meridian root-key retire --file {path} --admin ...");
-    Ok(())
-}
-
-/// The nodes of a local cluster share one file on this machine, so that one command does it all.
-async fn rotate(args: &RotateArgs) -> Result<(), Failure> {
-    let RotateArgs {
-        opener,
-        region: args,
-        ..
-    } = args;
-    let access = args.access.open()?;
-    let dir = &DataDir::new(access.local().ok_or(Failure::NoRootKeyFile)?)?;
-    let cluster = Cluster::open(dir)?;
-    let region = match &args.region {
-        Some(name) => cluster.region(name),
-        None => cluster.regions.first(),
-    };
-    let region = &region.ok_or(OperatorError::NoRegion)?.name;
-    let file = opener.open(FileProvider::new(dir.root_key(region)))?;
-    check_related(&file, &leader_status(&access, Some(region)).await?)?;
-    let keep = next_key(&file)?;
-    let reply = retire_when_enrolled(&access, Some(region), keep, false).await?;
-    drop_retired_keys(&access, Some(region), &file, keep).await?;
-    print_change(&reply, args.json);
-    Ok(())
-}
-
-async fn retire(args: &RetireArgs) -> Result<(), Failure> {
-    let file = args.opener.open(FileProvider::new(&args.file))?;
-    let keep = file.root_keys()?.newest().recipient();
-    let access = args.region.access.open()?;
-    let region = args.region.region.as_ref();
-    let reply = match is_unrelated_on_all_nodes(&access, region, keep).await? {
-        true => retire_when_enrolled(&access, region, keep, true).await?,
-        false => retire_within(&access, region, keep, false, RELOADED_WITHIN).await?,
-    };
-    drop_retired_keys(&access, region, &file, keep).await?;
-    print_change(&reply, args.region.json);
-    if !args.region.json {
-        say!(
-            "`{}` now contains only that key. The earlier key no longer unlocks the nodes.",
-            args.file.display()
-        );
-    }
     Ok(())
 }
 
@@ -375,107 +280,4 @@ pub(super) async fn leader_status(
 ) -> Result<messages::NodeStatus, Failure> {
     let mut leader = access.leader(region).await?;
     Ok(leader.status(messages::StatusRequest::default()).await?)
-}
-
-/// Refuses a file that has none of the keys that open the Region.
-pub(super) fn check_related(
-    file: &FileProvider,
-    status: &messages::NodeStatus,
-) -> Result<(), Failure> {
-    let keys = file.root_keys()?;
-    let mut names = keys.iter().map(|key| key.recipient().to_string());
-    if names.any(|name| status.root_keys.contains(&name)) {
-        return Ok(());
-    }
-    let path = file.path().to_owned();
-    let region = status.region.clone();
-    Err(KeyError::UnrelatedFile { path, region }.into())
-}
-
-/// Returns `true` if `key` does not open the Region although it is the newest on every node. A
-/// file that was copied to some nodes by mistake does not meet that.
-async fn is_unrelated_on_all_nodes(
-    access: &Access,
-    region: Option<&Region>,
-    key: RecipientId,
-) -> Result<bool, Failure> {
-    let status = leader_status(access, region).await?;
-    let key = key.to_string();
-    if status.root_keys.contains(&key) {
-        return Ok(false);
-    }
-    for member in &status.members {
-        if access
-            .operator()
-            .status(&member.cluster)
-            .await?
-            .own_root_key
-            != key
-        {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
-/// Retires the other keys, after waiting for the nodes to read their files and enroll `keep`.
-pub(super) async fn retire_when_enrolled(
-    access: &Access,
-    region: Option<&Region>,
-    keep: RecipientId,
-    enroll: bool,
-) -> Result<messages::ChangeReply, Failure> {
-    retire_within(access, region, keep, enroll, TAKEN_UP_WITHIN).await
-}
-
-async fn retire_within(
-    access: &Access,
-    region: Option<&Region>,
-    keep: RecipientId,
-    enroll: bool,
-    limit: Duration,
-) -> Result<messages::ChangeReply, Failure> {
-    let deadline = Instant::now() + limit;
-    loop {
-        match retire_others(access, region, keep, enroll).await {
-            Err(error) if is_early(&error) && Instant::now() < deadline => sleep(PAUSE).await,
-            done => return done,
-        }
-    }
-}
-
-/// Removes the earlier keys from the file, after checking that `keep` alone opens the Region.
-pub(super) async fn drop_retired_keys(
-    access: &Access,
-    region: Option<&Region>,
-    file: &FileProvider,
-    keep: RecipientId,
-) -> Result<(), Failure> {
-    if leader_status(access, region).await?.root_keys != [keep.to_string()] {
-        return Err(KeyError::Unverified("another root key still unlocks the Region").into());
-    }
-    Ok(file.keep_only(keep, &mut OsEntropy)?)
-}
-
-async fn retire_others(
-    access: &Access,
-    region: Option<&Region>,
-    keep: RecipientId,
-    enroll: bool,
-) -> Result<messages::ChangeReply, Failure> {
-    let request = messages::RetireRootKeysRequest {
-        keep: keep.to_string(),
-        enroll,
-    };
-    let retire =
-        async |leader: &mut AdminClient| Ok(leader.retire_root_keys(request.clone()).await?);
-    Ok(access.command(region, retire).await?)
-}
-
-/// A node has not looked at its file yet.
-fn is_early(error: &Failure) -> bool {
-    matches!(
-        error,
-        Failure::Operator(OperatorError::Refused(AdminError::Unavailable(_)))
-    )
 }

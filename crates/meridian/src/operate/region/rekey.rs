@@ -30,7 +30,10 @@ use crate::{
     opener::OpenerArgs,
     operate::{
         key_error::KeyError,
-        root_key::{drop_retired_keys, leader_status, retire_when_enrolled},
+        root_key::{
+            leader_status,
+            retire::{drop_retired_keys, retire_when_enrolled},
+        },
         secrets::{Exposures, Theft},
         target::Target,
     },
@@ -134,6 +137,7 @@ async fn replace_keys(
     until_taken_up(access, &status, &next, args.files.as_deref()).await?;
     request.stolen_credentials_replaced =
         Exposures::recorded(access).await.are_credentials_replaced();
+    files.record_switch(&next)?;
     // The signing key goes first: the node checks what was confirmed before anything is lost.
     request.verifying_key = next.signing_key.clone();
     let rekey = async |leader: &mut AdminClient| Ok(leader.region_rekey(request.clone()).await?);

@@ -8,22 +8,23 @@
 use kms_admin::admin_messages::NodeStatus;
 use kms_crypto::{RecipientId, SigningKey};
 use kms_os::{
-    error::{damaged, io_error},
-    file::{read_secret, replace_private},
+    error::io_error,
+    file::read_secret,
     system::{OsEntropy, now},
 };
 use kms_rootkey::{FileProvider, RootKeyProvider};
 use kms_types::Entropy;
 use serde::{Deserialize, Serialize};
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 use crate::{
     failure::Failure,
-    operate::{key_error::KeyError, root_key::check_related},
+    operate::{
+        journal_file::JournalFile,
+        key_error::KeyError,
+        root_key::plan::{RotationPlan, key_names},
+    },
 };
 
 /// The name of the journal, beside `signing.key`.
@@ -49,6 +50,42 @@ struct Journal {
     began_at: String,
     root_keys: Vec<String>,
     signing_keys: Vec<String>,
+    /// The new signing key, from when this run may have made the Region use it.
+    switched_to: Option<String>,
+}
+
+impl Journal {
+    /// Takes the names in the two files, the newest first and without retired root keys.
+    fn new(mut root_keys: Vec<String>, mut signing_keys: Vec<String>, region: &NodeStatus) -> Self {
+        // Only a rekey puts a signing key in front of the one in use. It was begun without this
+        // journal: by an earlier release, or in a directory from which the two files were copied.
+        if let Some(newest) = signing_keys.first_mut()
+            && *newest != region.known_signing_key
+        {
+            newest.clone_from(&region.known_signing_key);
+            if root_keys.len() > 1 {
+                root_keys.remove(0);
+            }
+        }
+        Self {
+            began_at: now().to_rfc3339(),
+            root_keys,
+            signing_keys,
+            switched_to: None,
+        }
+    }
+
+    /// Returns `false` if another run has since replaced the keys, as from a copy of the files.
+    /// Their successors may then have been stolen too, and must not pass for new.
+    fn is_current(&self, region: &NodeStatus) -> bool {
+        let has_old_root_key = region.root_keys.is_empty()
+            || region
+                .root_keys
+                .iter()
+                .any(|key| self.root_keys.contains(key));
+        self.switched_to.as_ref() == Some(&region.known_signing_key)
+            || self.signing_keys.contains(&region.known_signing_key) && has_old_root_key
+    }
 }
 
 impl KeyFiles {
@@ -56,12 +93,25 @@ impl KeyFiles {
     pub(super) fn add_new_keys(&self, status: &NodeStatus) -> Result<NewKeys, Failure> {
         let seeds = read_seeds(&self.signing_key)?;
         self.check_related(&seeds, status)?;
-        let journal = match self.read_journal()? {
-            Some(journal) => {
+        let mut root_keys = Vec::new();
+        if let Some(file) = &self.root_key {
+            // A copy from a node still has them, and a file holds only four keys.
+            file.remove(
+                &RotationPlan::of_file(file, status)?.retired,
+                &mut OsEntropy,
+            )?;
+            root_keys.extend(key_names(file)?.iter().map(ToString::to_string));
+        }
+        let journal = match self.journal().read::<Journal>()? {
+            Some(journal) if journal.is_current(status) => {
                 kms_os::say_err!("Continuing the rekey that began at {}.", journal.began_at);
                 journal
             }
-            None => self.begin_journal(&seeds, status)?,
+            _ => {
+                let journal = Journal::new(root_keys, seeds.iter().map(name).collect(), status);
+                self.journal().write(&journal)?;
+                journal
+            }
         };
         let root_key = self.root_key.as_ref().map(|file| {
             let newest = file.root_keys()?.newest().recipient();
@@ -81,10 +131,20 @@ impl KeyFiles {
         })
     }
 
+    /// Records that this run is about to make the Region use the new keys.
+    pub(super) fn record_switch(&self, next: &NewKeys) -> Result<(), Failure> {
+        let journal = self.journal().read::<Journal>()?;
+        let journal = journal.ok_or(KeyError::Unverified("the journal was deleted"))?;
+        let switched_to = Some(next.signing_key.clone());
+        self.journal().write(&Journal {
+            switched_to,
+            ..journal
+        })
+    }
+
     /// Ends the rekey: the next one makes new keys again.
     pub(super) fn finish(&self) -> Result<(), Failure> {
-        let path = self.journal_path();
-        Ok(kms_os::file::remove(&path).map_err(io_error("remove", &path))?)
+        Ok(self.journal().remove()?)
     }
 
     /// Otherwise the keys of an outdated copy would pass for new ones.
@@ -96,50 +156,11 @@ impl KeyFiles {
             let region = status.region.clone();
             return Err(KeyError::UnrelatedFile { path, region }.into());
         }
-        let mut root_key = self.root_key.iter();
-        root_key.try_for_each(|file| check_related(file, status))
+        Ok(())
     }
 
-    fn journal_path(&self) -> PathBuf {
-        self.signing_key.with_file_name(JOURNAL)
-    }
-
-    fn read_journal(&self) -> Result<Option<Journal>, Failure> {
-        let path = self.journal_path();
-        match kms_os::file::read(&path) {
-            Ok(text) => Ok(Some(serde_json::from_slice(&text).map_err(damaged(&path))?)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(io_error("read", &path)(error).into()),
-        }
-    }
-
-    fn begin_journal(&self, seeds: &[Seed], status: &NodeStatus) -> Result<Journal, Failure> {
-        let mut signing_keys: Vec<String> = seeds.iter().map(name).collect();
-        let mut root_keys = Vec::new();
-        if let Some(file) = &self.root_key {
-            root_keys.extend(
-                file.root_keys()?
-                    .iter()
-                    .map(|it| it.recipient().to_string()),
-            );
-        }
-        // Only a rekey puts a signing key in front of the one in use. It was begun without this
-        // journal: by an earlier release, or in a directory from which the two files were copied.
-        if signing_keys.first() != Some(&status.known_signing_key) {
-            signing_keys = signing_keys.into_iter().skip(1).collect();
-            if root_keys.len() > 1 {
-                root_keys.remove(0);
-            }
-        }
-        let journal = Journal {
-            began_at: now().to_rfc3339(),
-            root_keys,
-            signing_keys,
-        };
-        let path = self.journal_path();
-        let text = serde_json::to_vec_pretty(&journal).map_err(damaged(&path))?;
-        replace_private(&path, &text)?;
-        Ok(journal)
+    fn journal(&self) -> JournalFile {
+        JournalFile(self.signing_key.with_file_name(JOURNAL))
     }
 
     fn add_signing_key(&self, seeds: &[Seed], in_use: &str) -> Result<String, Failure> {
@@ -175,4 +196,43 @@ pub(crate) fn read_seeds(path: &Path) -> Result<Vec<Seed>, Failure> {
         Ok(seed)
     });
     seeds.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each letter stands for a key.
+    fn names(letters: &str) -> Vec<String> {
+        letters.chars().map(String::from).collect()
+    }
+
+    fn region(root_keys: &str, signing_key: &str) -> NodeStatus {
+        NodeStatus {
+            root_keys: names(root_keys),
+            known_signing_key: signing_key.into(),
+            ..NodeStatus::default()
+        }
+    }
+
+    #[test]
+    fn a_journal_ends_when_another_run_replaces_a_key() {
+        let mut journal = Journal::new(names("a"), names("s"), &region("a", "s"));
+        for (root_keys, signing_key, is_current) in [
+            ("a", "s", true),
+            ("ab", "s", true),
+            ("", "s", true),
+            ("b", "s", false),
+            ("b", "t", false),
+            ("", "t", false),
+        ] {
+            assert_eq!(
+                journal.is_current(&region(root_keys, signing_key)),
+                is_current
+            );
+        }
+        journal.switched_to = Some("t".into());
+        assert!(journal.is_current(&region("b", "t")));
+        assert!(!journal.is_current(&region("c", "u")));
+    }
 }

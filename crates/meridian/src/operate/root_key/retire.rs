@@ -1,0 +1,213 @@
+//! `meridian root-key retire`: leaves a Region with the newest key of the operator's file.
+
+use kms_admin::{
+    AdminClient, AdminError, OperatorError, access::Access, admin_messages as messages,
+};
+use kms_crypto::RecipientId;
+use kms_os::{say, system::OsEntropy};
+use kms_rootkey::{FileProvider, RootKeyProvider};
+use kms_types::Region;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+use super::{RetireArgs, leader_status};
+use crate::{
+    failure::Failure,
+    operate::{journal_file::JournalFile, key_error::KeyError},
+};
+
+/// Nodes look at their files every second.
+const TAKEN_UP_WITHIN: Duration = Duration::from_secs(30);
+/// Nodes read their key files once a second. After this time, the file was probably not copied.
+const RELOADED_WITHIN: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Stored beside the file while the command runs. Afterwards the Region looks the same, whether
+/// this run has retired the keys or one long ago.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Retirement {
+    keep: String,
+    retire: Vec<String>,
+}
+
+impl Retirement {
+    /// Returns `None` if there is neither a key to retire nor a run to resume.
+    fn plan(keep: String, in_use: &[String], interrupted: Option<Self>) -> Option<Self> {
+        if in_use == [keep.as_str()] {
+            return interrupted.filter(|run| run.keep == keep);
+        }
+        let retire = in_use.iter().filter(|key| **key != keep).cloned().collect();
+        Some(Self { keep, retire })
+    }
+}
+
+pub(super) async fn run(args: &RetireArgs) -> Result<(), Failure> {
+    let file = args.opener.open(FileProvider::new(&args.file))?;
+    let keep = file.root_keys()?.newest().recipient();
+    let access = args.region.access.open()?;
+    let region = args.region.region.as_ref();
+    let before = leader_status(&access, region).await?;
+    if before.retired_root_keys.contains(&keep.to_string()) {
+        let path = args.file.clone();
+        return Err(KeyError::NewestKeyRetired { path }.into());
+    }
+    let journal = journal_of(&file);
+    let plan = Retirement::plan(keep.to_string(), &before.root_keys, journal.read()?);
+    let plan = plan.ok_or_else(|| KeyError::NothingToRetire {
+        path: args.file.clone(),
+        region: before.region.clone(),
+    })?;
+    let enroll = is_unrelated_on_all_nodes(&access, &before, keep).await?;
+    let limit = if enroll {
+        TAKEN_UP_WITHIN
+    } else {
+        RELOADED_WITHIN
+    };
+
+    journal.write(&plan)?;
+    let reply = retire_within(&access, region, keep, enroll, limit).await;
+    if reply.is_err() {
+        // Only a run that may have taken effect can be resumed.
+        let after = leader_status(&access, region).await;
+        if after.is_ok_and(|status| status.root_keys != [plan.keep.as_str()]) {
+            journal.remove()?;
+        }
+    }
+    let summary = reply?.summary;
+    drop_retired_keys(&access, region, &file, keep).await?;
+    let answer = json!({ "summary": summary, "retired": plan.retire });
+    say::answer(args.region.json, &answer, || {
+        say!("{summary}");
+        say!("`{}` now contains only that key.", args.file.display());
+        for key in &plan.retire {
+            say!("Retired root key {key}: it no longer unlocks the nodes.");
+        }
+    });
+    Ok(journal.remove()?)
+}
+
+pub(super) fn forget_interrupted_run(file: &FileProvider) -> Result<(), Failure> {
+    Ok(journal_of(file).remove()?)
+}
+
+fn journal_of(file: &FileProvider) -> JournalFile {
+    JournalFile(file.path().with_added_extension("retiring"))
+}
+
+/// Returns `true` if `key` does not open the Region although it is the newest on every node. A
+/// file that was copied to some nodes by mistake does not meet that.
+async fn is_unrelated_on_all_nodes(
+    access: &Access,
+    status: &messages::NodeStatus,
+    key: RecipientId,
+) -> Result<bool, Failure> {
+    let key = key.to_string();
+    if status.root_keys.contains(&key) {
+        return Ok(false);
+    }
+    for member in &status.members {
+        if access
+            .operator()
+            .status(&member.cluster)
+            .await?
+            .own_root_key
+            != key
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Retires the other keys, after waiting for the nodes to read their files and enroll `keep`.
+pub(crate) async fn retire_when_enrolled(
+    access: &Access,
+    region: Option<&Region>,
+    keep: RecipientId,
+    enroll: bool,
+) -> Result<messages::ChangeReply, Failure> {
+    retire_within(access, region, keep, enroll, TAKEN_UP_WITHIN).await
+}
+
+async fn retire_within(
+    access: &Access,
+    region: Option<&Region>,
+    keep: RecipientId,
+    enroll: bool,
+    limit: Duration,
+) -> Result<messages::ChangeReply, Failure> {
+    let deadline = Instant::now() + limit;
+    loop {
+        match retire_others(access, region, keep, enroll).await {
+            Err(error) if is_early(&error) && Instant::now() < deadline => sleep(PAUSE).await,
+            done => return done,
+        }
+    }
+}
+
+/// Removes the earlier keys from the file, after checking that `keep` alone opens the Region.
+pub(crate) async fn drop_retired_keys(
+    access: &Access,
+    region: Option<&Region>,
+    file: &FileProvider,
+    keep: RecipientId,
+) -> Result<(), Failure> {
+    if leader_status(access, region).await?.root_keys != [keep.to_string()] {
+        return Err(KeyError::Unverified("another root key still unlocks the Region").into());
+    }
+    Ok(file.keep_only(keep, &mut OsEntropy)?)
+}
+
+async fn retire_others(
+    access: &Access,
+    region: Option<&Region>,
+    keep: RecipientId,
+    enroll: bool,
+) -> Result<messages::ChangeReply, Failure> {
+    let request = messages::RetireRootKeysRequest {
+        keep: keep.to_string(),
+        enroll,
+    };
+    let retire =
+        async |leader: &mut AdminClient| Ok(leader.retire_root_keys(request.clone()).await?);
+    Ok(access.command(region, retire).await?)
+}
+
+/// A node has not looked at its file yet.
+fn is_early(error: &Failure) -> bool {
+    matches!(
+        error,
+        Failure::Operator(OperatorError::Refused(AdminError::Unavailable(_)))
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retiring_nothing_succeeds_only_for_the_interrupted_run_that_kept_this_key() {
+        let names = |letters: &str| Vec::from_iter(letters.chars().map(String::from));
+        let run = |keep: &str, retire| {
+            Some(Retirement {
+                keep: keep.into(),
+                retire: names(retire),
+            })
+        };
+        for (in_use, interrupted, expected) in [
+            ("b", None, run("c", "b")),
+            ("abc", None, run("c", "ab")),
+            ("bc", run("b", "a"), run("c", "b")),
+            ("c", run("c", "b"), run("c", "b")),
+            ("c", run("b", "a"), None),
+            ("c", None, None),
+        ] {
+            assert_eq!(
+                Retirement::plan("c".into(), &names(in_use), interrupted),
+                expected
+            );
+        }
+    }
+}

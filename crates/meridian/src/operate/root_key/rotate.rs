@@ -1,0 +1,172 @@
+//! `meridian root-key rotate`: puts a new root key into a Region's file.
+
+use futures::future::join_all;
+use kms_admin::OperatorError;
+use kms_os::{say, say_err, system::OsEntropy};
+use kms_rootkey::{FileProvider, RootKeyProvider};
+use meridian_local::layout::{Cluster, DataDir};
+use serde_json::json;
+
+use super::{
+    RegionArgs, RotateArgs, leader_status,
+    plan::{RotationPlan, RotationProgress, key_names},
+    retire::{self, drop_retired_keys, retire_when_enrolled},
+};
+use crate::{
+    failure::Failure,
+    operate::{key_error::KeyError, region::print_change, target::Target},
+};
+
+pub(super) async fn run(args: &RotateArgs) -> Result<(), Failure> {
+    match &args.file {
+        Some(path) => prepare(&args.opener.open(FileProvider::new(path))?, &args.region).await,
+        None => rotate_local_region(args).await,
+    }
+}
+
+/// The nodes of a local cluster share one file on this machine, so that one command does it all.
+async fn rotate_local_region(args: &RotateArgs) -> Result<(), Failure> {
+    let access = args.region.access.open()?;
+    let dir = &DataDir::new(access.local().ok_or(Failure::NoRootKeyFile)?)?;
+    let cluster = Cluster::open(dir)?;
+    let region = match &args.region.region {
+        Some(name) => cluster.region(name),
+        None => cluster.regions.first(),
+    };
+    let region = &region.ok_or(OperatorError::NoRegion)?.name;
+    let file = args.opener.open(FileProvider::new(dir.root_key(region)))?;
+    let plan = RotationPlan::of_file(&file, &leader_status(&access, Some(region)).await?)?;
+    execute(&plan, &file)?;
+    let keep = file.root_keys()?.newest().recipient();
+    let reply = retire_when_enrolled(&access, Some(region), keep, false).await?;
+    drop_retired_keys(&access, Some(region), &file, keep).await?;
+    print_change(&reply, args.region.json);
+    Ok(())
+}
+
+fn execute(plan: &RotationPlan, file: &FileProvider) -> Result<(), Failure> {
+    file.remove(&plan.retired, &mut OsEntropy)?;
+    if plan.progress != RotationProgress::Unfinished {
+        file.add(&mut OsEntropy)?;
+    }
+    Ok(())
+}
+
+async fn prepare(file: &FileProvider, args: &RegionArgs) -> Result<(), Failure> {
+    let path = file.path().display();
+    let found = plan_for(file, args).await?;
+    // Otherwise the `retire` of this rotation could report the success of an earlier one.
+    retire::forget_interrupted_run(file)?;
+    let (status, dropped) = match found {
+        FileCheck::NotChecked(why) => {
+            say_err!(
+                "warning: no key was added, because `{path}` has several. Whether their rotation \
+                 is finished was not checked: {why}.\nIf you have copied the file from a node, \
+                 repeat this command with access to its Region, such as --operator DIR."
+            );
+            ("not checked", Vec::new())
+        }
+        FileCheck::Planned(plan) => {
+            let status = match &plan.progress {
+                RotationProgress::Finished => "added",
+                RotationProgress::Unfinished => {
+                    say_err!(
+                        "No key was added: `{path}` has a rotation that `retire` has not finished."
+                    );
+                    "unfinished"
+                }
+                RotationProgress::BegunElsewhere(key) => {
+                    let path = file.path().to_owned();
+                    return Err(KeyError::OtherRotation {
+                        path,
+                        key: key.clone(),
+                    }
+                    .into());
+                }
+            };
+            execute(&plan, file)?;
+            (
+                status,
+                plan.retired.iter().map(ToString::to_string).collect(),
+            )
+        }
+    };
+    let name = file.root_keys()?.newest().recipient().to_string();
+    let answer = json!({ "root_key": name, "file": path.to_string(), "status": status,
+        "dropped": dropped });
+    say::answer(args.json, &answer, || {
+        for key in &dropped {
+            say!("Root key {key} is retired, and was dropped from the file.");
+        }
+        say!(
+            "`{path}` begins with root key {name}, followed by the earlier one.\n\
+             Copy it over the root key file of every node of the Region, in any order: nodes \
+             reload it\nwithin a second, and may restart at any time. Keep a copy off the nodes. \
+             When all have it:\n  meridian root-key retire --file {path} --admin ..."
+        );
+    });
+    Ok(())
+}
+
+enum FileCheck {
+    Planned(RotationPlan),
+    /// Why the file's Region could not be asked. That is no error: the command works offline.
+    NotChecked(String),
+}
+
+async fn plan_for(file: &FileProvider, args: &RegionArgs) -> Result<FileCheck, Failure> {
+    let keys = key_names(file)?;
+    if keys.len() == 1 {
+        return Ok(FileCheck::Planned(RotationPlan {
+            retired: Vec::new(),
+            progress: RotationProgress::Finished,
+        }));
+    }
+    // A local cluster is also the target of a command that names none.
+    let is_local = matches!(args.access, Target::Local(_));
+    let no_access = || FileCheck::NotChecked("there is no operator access to its Region".into());
+    let access = match args.access.open() {
+        Ok(access) => access,
+        Err(_) if is_local => return Ok(no_access()),
+        Err(error) => return Ok(FileCheck::NotChecked(error.explain())),
+    };
+    // The file does not name its Region, so without --in all are asked.
+    let mut regions: Vec<_> = access.data_regions().map(Some).collect();
+    if args.region.is_some() || regions.is_empty() {
+        regions = vec![args.region.as_ref()];
+    }
+    let responses = join_all(
+        regions
+            .into_iter()
+            .map(|region| leader_status(&access, region)),
+    )
+    .await;
+    let statuses = responses.iter().flatten();
+    let plans = statuses
+        .clone()
+        .filter_map(|status| RotationPlan::new(&keys, status));
+    // If Regions share a file, a key stays until the last of them has retired it.
+    if let Some(plan) = plans.min_by_key(|plan| plan.retired.len()) {
+        return Ok(FileCheck::Planned(plan));
+    }
+    let mut retired = statuses
+        .clone()
+        .flat_map(|status| &status.retired_root_keys);
+    let is_outdated = retired.any(|name| keys.iter().any(|key| key.to_string() == *name));
+    match responses
+        .iter()
+        .find_map(|response| response.as_ref().err())
+    {
+        Some(error) if !is_outdated => Ok(FileCheck::NotChecked(error.explain())),
+        None if is_local && !is_outdated => Ok(no_access()),
+        _ => {
+            let names: Vec<_> = statuses.map(|status| status.region.as_str()).collect();
+            let path = file.path().to_owned();
+            Err(KeyError::UnrelatedFile {
+                path,
+                region: names.join("` or `"),
+            }
+            .into())
+        }
+    }
+}
