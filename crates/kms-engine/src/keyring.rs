@@ -9,7 +9,7 @@ use kms_rootkey::RootKeys;
 use kms_state::State;
 use kms_types::MaterialId;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, PoisonError, RwLock},
 };
 
@@ -21,6 +21,8 @@ pub struct RegionKeyRing {
     /// Those before the last change, which still open new domain keys while a wrong file is in
     /// place.
     previous_roots: RwLock<Option<RootKeys>>,
+    /// The names of the root keys that this process was given, and may unlock with.
+    given: RwLock<BTreeSet<RecipientId>>,
     signing: Arc<SigningKeys>,
     /// The one of them that the Region signs with.
     known: RwLock<Arc<SigningKey>>,
@@ -32,6 +34,13 @@ impl RegionKeyRing {
     /// Without domain keys yet; a witness has no root key and opens none.
     pub fn new(roots: Option<RootKeys>, signing: Arc<SigningKeys>) -> Self {
         Self {
+            given: RwLock::new(
+                roots
+                    .iter()
+                    .flat_map(RootKeys::iter)
+                    .map(|key| key.recipient())
+                    .collect(),
+            ),
             roots: RwLock::new(roots),
             previous_roots: RwLock::default(),
             known: RwLock::new(signing.newest()),
@@ -53,6 +62,14 @@ impl RegionKeyRing {
         if known.verifying() != self.known().verifying() {
             *self.known.write().unwrap_or_else(PoisonError::into_inner) = known;
         }
+        let given = self.given.read().unwrap_or_else(PoisonError::into_inner);
+        if !state
+            .domain_keys()
+            .any(|wrapped| given.contains(&wrapped.recipient))
+        {
+            drop(given);
+            return self.lock_if_retired(state);
+        }
         // Each domain key is there once per root key; what is wrapped for another one does not
         // open.
         for wrapped in state.domain_keys() {
@@ -69,6 +86,20 @@ impl RegionKeyRing {
                     tracing::error!(version = wrapped.version, %error, "cannot unwrap a domain key")
                 }
             }
+        }
+    }
+
+    /// A node may start from a stored state that precedes the retirement of its root key. What it
+    /// has opened by then must close once it has caught up, and stay closed for older views.
+    fn lock_if_retired(&self, state: &State) {
+        let retired = state.retired_root_keys();
+        let mut given = self.given.write().unwrap_or_else(PoisonError::into_inner);
+        if !given.is_disjoint(&retired) && given.is_disjoint(&state.root_keys()) {
+            given.retain(|key| !retired.contains(key));
+            self.opened
+                .write()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clear();
         }
     }
 
@@ -103,6 +134,8 @@ impl RegionKeyRing {
 
     /// From now on these are the root keys. Domain keys that are open stay so.
     pub fn set_root_keys(&self, keys: RootKeys) {
+        let mut given = self.given.write().unwrap_or_else(PoisonError::into_inner);
+        given.extend(keys.iter().map(|key| key.recipient()));
         let mut roots = self.roots.write().unwrap_or_else(PoisonError::into_inner);
         if roots.as_ref() != Some(&keys) {
             let previous = self.previous_roots.write();

@@ -421,6 +421,23 @@ mod tests {
     }
 
     #[test]
+    fn a_retired_key_does_not_unlock_a_node_that_starts_from_before_its_retirement() {
+        let before = RootKeys::one(RootKey::generate(&mut OsEntropy));
+        let after = before.followed_by(RootKey::generate(&mut OsEntropy));
+        let mut log = region(before.newest());
+        let stored = log.state.clone();
+        round(&mut log, 1, &after);
+        let keep = after.newest().recipient();
+        log.run(Command::RetireRootKeys { keep });
+
+        let restarted = ring(&before);
+        assert!(restarted.opens(&stored));
+        assert!(!restarted.opens(&log.state) && !restarted.opens(&stored));
+        restarted.set_root_keys(after);
+        assert!(restarted.opens(&log.state));
+    }
+
+    #[test]
     fn a_node_whose_file_was_put_back_says_so_before_it_restarts() {
         let before = RootKeys::one(RootKey::generate(&mut OsEntropy));
         let after = before.followed_by(RootKey::generate(&mut OsEntropy));
