@@ -128,6 +128,7 @@ pub async fn restore(
         add_node(&mut leader, node)
             .await
             .map_err(OperatorError::Refused)?;
+        kms_admin::readmission::sign(&mut leader, node.id).await?;
     }
     takes_part(dir, &plan, until).await?;
     Ok(plan)
