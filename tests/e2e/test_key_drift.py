@@ -90,6 +90,15 @@ def test_sync_copies_settings_with_the_region_substituted(cluster, env, key):
     assert sync(env, alias)["changes"] == []
 
 
+@pytest.mark.parametrize(("action", "code"), [("kms:ScheduleKeyDeletion", 0), ("kms:Decr*", 1)])
+def test_a_shared_deny_on_the_key_type_is_doubted_only_if_clients_need_the_action(cluster, env, key, action, code):
+    when = {"StringEquals": {"kms:MultiRegionKeyType": "PRIMARY"}}
+    policy = identities.document([ADMIN, {**ADMIN, "Effect": "Deny", "Action": action, "Condition": when}])
+    for region in (HOME, OTHER):
+        gateway(cluster, region).put_key_policy(KeyId=key, Policy=policy)
+    assert (f"{OTHER}: same" in run(env, "diff", key, code=code)) == (code == 0)
+
+
 def test_a_deny_on_an_encryption_context_holds_in_the_replica(cluster, env, key):
     home, other = gateway(cluster, HOME), gateway(cluster, OTHER)
     context = {"table": f"arn:aws:dynamodb:{HOME}:{settings.ACCOUNT}:table/salaries"}

@@ -184,6 +184,7 @@ def replace_keys(recorder: Recorder, cluster: Cluster) -> None:
     recorder.run("domain-key rotate", "--in", SECOND)
     recorder.run("root-key rotate", "--in", SECOND)
     root_key = cluster.data_dir / SECOND / "root.key"
+    recorder.run("root-key rotate", "--file", root_key, case="file")
     recorder.run("root-key retire", "--in", SECOND, "--file", root_key)
     recorder.run("region rekey", SECOND, "--confirm", SECOND)
     recorder.run("region rekey", SECOND, "--list", case="list")
