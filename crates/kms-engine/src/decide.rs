@@ -10,14 +10,14 @@ use kms_ops::{
 };
 use kms_state::{Outcome, Proposal, Refusal, State};
 use kms_transport::{KeyQuery, async_trait};
-use kms_types::KeyArn;
+use kms_types::{KeyArn, KeyId};
 use std::{error::Error as StdError, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
     change_queue::{ChangeKind, ChangeQueues, WaitError},
     entropy::OsEntropy,
-    group::{Committed, Group, ProposeError},
+    group::{Committed, Group, ProposeError, key_turns::RegionalChange},
     heavy::{GivenUp, HeavyPool},
     keyring::RegionKeyRing,
     request_trace::RequestTrace,
@@ -141,6 +141,8 @@ impl Decider {
         };
         let join = |key, kind| self.queues.join(key, kind).map_err(gave_up);
         let ticket = shared.as_ref().map(|arn| join(arn.key, ChangeKind::Shared));
+        // A new call must not overtake those that wait, and make each of them stale in its turn.
+        let ticket = ticket.or_else(|| Some(join(conflicting_key(&decision)?, ChangeKind::Local)));
         let mut ticket = ticket.transpose()?;
         let mut view = None;
         let mut refusals = 0;
@@ -396,6 +398,15 @@ fn shared_key(decision: &Result<Decision, Error>) -> Option<KeyArn> {
         },
         _ => None,
     }
+}
+
+/// Returns the key if the call changes only this Region's copy, and makes other changes stale.
+fn conflicting_key(decision: &Result<Decision, Error>) -> Option<KeyId> {
+    let Ok(Decision::Propose(pending)) = decision else {
+        return None;
+    };
+    let change = RegionalChange::of(&pending.proposal)?;
+    change.is_conflicting.then_some(change.key)
 }
 
 fn prepare(

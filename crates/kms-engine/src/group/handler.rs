@@ -61,8 +61,7 @@ impl NodeHandler for Group {
             return ForwardAnswer::NotLeader(None);
         }
         // The caller decides when to give up an attempt.
-        self.core
-            .write_here(proposal, self.elections().extend(PROPOSE_DEADLINE))
+        self.write_in_turn(proposal, self.elections().extend(PROPOSE_DEADLINE))
             .await
     }
 

@@ -10,6 +10,7 @@ mod elsewhere;
 mod handler;
 mod handover;
 mod history;
+pub(crate) mod key_turns;
 mod leader;
 mod lease;
 mod level;
@@ -178,6 +179,7 @@ pub struct Group {
     probes: Arc<probes::ProbeResults>,
     quorum: Arc<outages::QuorumWatch>,
     handover: Arc<handover::HandoverState>,
+    key_turns: Arc<key_turns::KeyTurns>,
 }
 
 impl fmt::Debug for Group {
@@ -204,6 +206,7 @@ impl Group {
             stop_lease: Arc::default(),
             probes: Arc::default(),
             handover: Arc::default(),
+            key_turns: Arc::default(),
         }
     }
 

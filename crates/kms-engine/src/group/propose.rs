@@ -4,11 +4,12 @@
 //! Never reports a failure for a proposal that may yet be committed: that is `OutcomeUnknown`.
 
 use super::{
-    Group, GroupParts, LEADER_CALL_TIMEOUT, PROPOSE_DEADLINE, RETRY_PAUSE, leader::Leader, rules,
+    Group, GroupParts, LEADER_CALL_TIMEOUT, PROPOSE_DEADLINE, RETRY_PAUSE,
+    key_turns::RegionalChange, leader::Leader, rules,
 };
 use crate::entropy::OsEntropy;
 use kms_raft::{Peer, TypeConfig};
-use kms_state::{Command, Origin, Outcome, Proposal};
+use kms_state::{Command, Origin, Outcome, Proposal, Refusal};
 use kms_transport::{CallError, ForwardAnswer};
 use kms_types::NodeId;
 use kms_types::{Entropy, ProposalId};
@@ -92,7 +93,7 @@ impl Group {
             let repeated = rules::repeated(&proposal);
             let time = left.min(attempt_limit);
             let began = Instant::now();
-            match self.core.attempt(&repeated, hint.take(), time).await {
+            match self.attempt(&repeated, hint.take(), time).await {
                 Attempt::Done(committed) => return Ok(committed),
                 Attempt::NotProposed(leader) => hint = leader,
                 // Never back to `Never`: one attempt that may be in a log is enough for the outcome
@@ -128,27 +129,49 @@ pub(super) enum Attempt {
     Unknown,
 }
 
-impl GroupParts {
+impl Group {
     async fn attempt(&self, proposal: &Proposal, hint: Option<NodeId>, limit: Duration) -> Attempt {
-        match self.find_leader(hint) {
+        match self.core.find_leader(hint) {
             None => Attempt::NotProposed(None),
-            Some(Leader::Here) => match self.write_here(proposal.clone(), limit).await {
+            Some(Leader::Here) => match self.write_in_turn(proposal.clone(), limit).await {
                 ForwardAnswer::Committed { outcome, index } => {
                     Attempt::Done(Committed { outcome, index })
                 }
                 // openraft may name this very node while it takes leadership; ask the metrics again
                 // instead.
                 ForwardAnswer::NotLeader(leader) => {
-                    Attempt::NotProposed(leader.filter(|id| *id != self.node))
+                    Attempt::NotProposed(leader.filter(|id| *id != self.node()))
                 }
                 ForwardAnswer::Unknown => Attempt::Unknown,
             },
-            Some(Leader::There(id, peer)) => self.write_there(id, &peer, proposal, limit).await,
+            Some(Leader::There(id, peer)) => {
+                self.core.write_there(id, &peer, proposal, limit).await
+            }
         }
     }
 
+    /// Writes as the leader, after the nodes that have lost a race for the same key.
+    pub(super) async fn write_in_turn(&self, proposal: Proposal, limit: Duration) -> ForwardAnswer {
+        let Some(change) = RegionalChange::of(&proposal) else {
+            return self.core.write_here(proposal, limit).await;
+        };
+        // Many unused turns must not use up the proposer's deadline.
+        drop(timeout(LEADER_CALL_TIMEOUT * 3 / 4, self.key_turns.wait(change)).await);
+        let answer = self.core.write_here(proposal, limit).await;
+        match answer {
+            ForwardAnswer::Committed {
+                outcome: Outcome::Refused(Refusal::Stale(_)),
+                ..
+            } => self.key_turns.reserve(change),
+            _ => self.key_turns.finish(change),
+        }
+        answer
+    }
+}
+
+impl GroupParts {
     /// Writes as the leader. Gives up waiting, not the entry, when this node loses its leadership.
-    pub(super) async fn write_here(&self, proposal: Proposal, limit: Duration) -> ForwardAnswer {
+    async fn write_here(&self, proposal: Proposal, limit: Duration) -> ForwardAnswer {
         // Applying dates a change by the last tick before it.
         if !proposal.command.is_undated() && !self.wake().await {
             return ForwardAnswer::NotLeader(self.leader_id());
