@@ -2,6 +2,7 @@
 
 pub(crate) mod access_keys;
 pub(crate) mod certificates;
+mod configured_secrets;
 pub(crate) mod domain_keys;
 pub(crate) mod exposures;
 pub(crate) mod key_stores;

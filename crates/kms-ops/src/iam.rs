@@ -14,6 +14,7 @@ mod authorization_details;
 mod authorize;
 mod boundaries;
 mod call;
+mod configured_secrets;
 mod credentials;
 mod error;
 mod events;
@@ -45,6 +46,7 @@ pub use access_secrets::{
 };
 pub use action::Action;
 pub use call::{Answer, IamCall, IamDecision, IamPending, prepare};
+pub use configured_secrets::{FileSync, SecretStanding, sync_configured_secrets};
 pub use credentials::{OpenedToken, open_session_token, seal_session_token};
 pub use error::IamError;
 pub use events::{Lookup, LookupAttribute, LookupFault};

@@ -623,6 +623,13 @@ pub enum Command {
         /// The operator's order.
         order: crate::SignedOrder,
     },
+    /// Records which secrets a node was started with. Needs [`Level::RETIRED_SECRETS`].
+    RecordNodeSecrets {
+        /// The node.
+        node: NodeId,
+        /// A digest of each access key id with its secret.
+        digests: std::collections::BTreeSet<[u8; 32]>,
+    },
 }
 
 thread_local! {
@@ -743,6 +750,7 @@ impl Command {
             Self::RecordProfile { .. } => "RecordProfile",
             Self::ChangeNotices { .. } => "ChangeNotices",
             Self::ReadmitNode { .. } => "ReadmitNode",
+            Self::RecordNodeSecrets { .. } => "RecordNodeSecrets",
             Self::RevokeOperator { .. } => "RevokeOperator",
             Self::MergeRegisters { .. } => "MergeRegisters",
             Self::FinishSurvey { .. } => "FinishSurvey",

@@ -16,6 +16,7 @@ mod change;
 mod documents;
 mod key_id;
 mod record;
+mod retired_secrets;
 mod table;
 
 pub use caller::{CallerError, CredentialRef, Session};
@@ -27,4 +28,5 @@ pub use record::{
     IdentityRecord, ManagedPolicy, OidcProvider, PolicyVersion, RecoverableSecret, RegionKeys,
     Role, User,
 };
+pub use retired_secrets::SecretFingerprint;
 pub use table::{Identity, Stored};

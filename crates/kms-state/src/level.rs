@@ -55,6 +55,8 @@ impl Level {
 
     /// A Region records each removal of a node, and the operator's order that readmits it.
     pub const READMISSIONS: Self = Self(8);
+    /// Only an edit of a home node's file replaces a root or service secret, which is then retired.
+    pub const RETIRED_SECRETS: Self = Self(8);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.

@@ -17,6 +17,7 @@ mod iam;
 mod key_stores;
 mod keys;
 mod meta;
+mod node_secrets;
 mod notices;
 mod positions;
 mod profile;
@@ -118,6 +119,7 @@ table::tables! {
         audit_outbox: audit_outbox::AuditOutbox,
         successions: domain_keys::Successions,
         histories: histories::Histories,
+        node_secrets: node_secrets::NodeSecrets,
         stop_orders: stop_orders::StopOrders,
         deployment_orders: deployment_orders::DeploymentOrders,
         profiles: profile::Profiles,

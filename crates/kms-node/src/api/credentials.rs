@@ -6,12 +6,15 @@ use kms_engine::{entropy::OsEntropy, keyring::RegionKeyRing};
 use kms_http::{Credential, Credentials, Validity};
 use kms_ops::{
     CredentialRef, Env, Settings,
-    iam::{self, ConfiguredSecret, OpenedToken},
+    iam::{self, ConfiguredSecret, OpenedToken, SecretStanding},
 };
-use kms_state::State;
-use kms_types::{AccountId, Principal, RoleSession, ServicePrincipal};
+use kms_state::{Position, State};
+use kms_types::{AccountId, NodeId, Principal, RoleSession, ServicePrincipal};
 use sha2::{Digest, Sha256};
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::HashMap,
+    sync::{Arc, PoisonError, RwLock},
+};
 use zeroize::Zeroizing;
 
 use crate::{
@@ -21,6 +24,7 @@ use crate::{
 
 /// The credentials of the configuration, fixed at start: one root per account, and the services.
 pub(crate) struct ConfiguredCredentials {
+    node: NodeId,
     named: HashMap<String, Configured>,
     /// In a local cluster.
     well_known_secret: Option<SigningSecret>,
@@ -31,6 +35,8 @@ struct Configured {
     acts_for_callers: bool,
     /// Absent where only the identity home has it, and this Region what the home derives from it.
     secret: Option<SigningSecret>,
+    /// The records had the same secret at this position. Saves each request the comparison.
+    current_at: RwLock<Option<Position>>,
 }
 
 impl ConfiguredCredentials {
@@ -43,6 +49,7 @@ impl ConfiguredCredentials {
                 principal: Principal::Root { account },
                 acts_for_callers: false,
                 secret: whole(&entry.secret_access_key),
+                current_at: RwLock::default(),
             };
             (entry.access_key_id.clone(), configured)
         };
@@ -56,6 +63,7 @@ impl ConfiguredCredentials {
                 principal,
                 acts_for_callers: entry.acts_for_callers,
                 secret: whole(&entry.secret_access_key),
+                current_at: RwLock::default(),
             };
             (entry.access_key_id.clone(), configured)
         };
@@ -63,6 +71,7 @@ impl ConfiguredCredentials {
         let services = config.services.iter().map(service);
         let well_known_secret = config.local.as_ref();
         Self {
+            node: config.node,
             named: roots.chain(services).collect(),
             well_known_secret: well_known_secret.and_then(|local| whole(&local.well_known_secret)),
         }
@@ -116,29 +125,6 @@ impl ConfiguredCredentials {
     }
 }
 
-/// Returns `true` if another Region is the identity home, and has another secret for a configured
-/// access key. A former home would otherwise keep accepting a secret that has been changed.
-pub(crate) fn is_superseded(
-    view: &State,
-    id: &str,
-    configured: &SigningSecret,
-    from_home: impl FnOnce() -> Option<SigningSecret>,
-) -> bool {
-    let compare = || {
-        let own = view.region().filter(|_| !view.is_identity_home())?;
-        let last_day = view
-            .identity()
-            .access_key_secret(id)?
-            .regions
-            .get(own)?
-            .last_day;
-        let at = kms_crypto::sigv4::beginning(last_day);
-        let sample = |it: &SigningSecret| Some(it.request_key(at, own.as_str(), "kms")?.sign(id));
-        Some(sample(&from_home()?)? != sample(configured)?)
-    };
-    compare().unwrap_or(false)
-}
-
 /// What this node has opened lately to check signatures with.
 #[derive(Default)]
 pub(crate) struct OpenedCredentials {
@@ -157,11 +143,10 @@ pub(crate) struct StateCredentials {
 
 impl StateCredentials {
     fn of_configuration(&self, id: &str, configured: &Configured) -> Option<Credential> {
-        let secret = configured.secret.clone().filter(|secret| {
-            self.settings.is_local
-                || self.view.level() < kms_state::Level::UNDONE_IDENTITIES
-                || !is_superseded(&self.view, id, secret, || self.signer(id))
-        });
+        let secret = configured
+            .secret
+            .clone()
+            .filter(|_| self.settings.is_local || self.accepts_file(id, configured));
         Some(Credential {
             access_key_id: id.to_owned(),
             secret: secret.or_else(|| self.signer(id))?,
@@ -171,6 +156,32 @@ impl StateCredentials {
             acts_for_callers: configured.acts_for_callers,
             impersonates: false,
         })
+    }
+
+    fn accepts_file(&self, id: &str, configured: &Configured) -> bool {
+        let Some(SigningSecret::Whole(secret)) = &configured.secret else {
+            return false;
+        };
+        let position = self.view.identity().position();
+        let current_at = &configured.current_at;
+        if current_at
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .as_ref()
+            == Some(position)
+        {
+            return true;
+        }
+        let stored = self.signer(id);
+        let standing = ConfiguredSecret { id, secret }.standing(
+            &self.view,
+            self.configured.node,
+            stored.as_ref(),
+        );
+        if standing == SecretStanding::Current {
+            *current_at.write().unwrap_or_else(PoisonError::into_inner) = Some(position.clone());
+        }
+        standing.is_accepted(self.view.level())
     }
 
     /// In a twin, whose users have no access keys and whose roles trust what is not here, each

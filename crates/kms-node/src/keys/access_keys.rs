@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 
 use zeroize::Zeroizing;
 
-use crate::api::credentials::{ConfiguredCredentials, is_superseded};
+use crate::api::credentials::ConfiguredCredentials;
 
 /// An access key id and its secret.
 type RestoredSecret = (String, Zeroizing<String>);
@@ -75,7 +75,11 @@ impl Situation {
 impl AccessKeys {
     /// Runs without end. Every node runs it; only the leader of the home proposes.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(self.keep_renewed(), self.prune_exposures());
+        tokio::join!(
+            self.keep_renewed(),
+            self.prune_exposures(),
+            self.sync_file()
+        );
     }
 
     async fn keep_renewed(&self) {
@@ -135,7 +139,7 @@ impl AccessKeys {
                 state.identity().access_key_secret(it.id).is_some()
             };
             let is_replica = state.identity_home().is_some() && !state.is_identity_home();
-            if is_replica || self.configured.secrets().iter().all(is_stored) {
+            if is_replica || self.renewable_secrets(&state).iter().all(is_stored) {
                 return;
             }
             tokio::time::sleep(PAUSE).await;
@@ -161,7 +165,8 @@ impl AccessKeys {
     /// Returns the access keys that the home has not encrypted for this Region's signing key.
     pub(crate) fn unverifiable(&self, state: &State) -> Vec<String> {
         let signing = self.keyring.signing_keys();
-        let configured = self.configured.secrets();
+        let mut configured = self.configured.secrets();
+        configured.retain(|secret| self.standing(state, secret).is_accepted(state.level()));
         let unusable = state.identity().access_key_secrets().filter(|secret| {
             let own = state.region().and_then(|region| secret.regions.get(region));
             let is_in_use = self.configured.contains(&secret.id)
@@ -193,18 +198,7 @@ impl AccessKeys {
                 others.len()
             ));
         }
-        for known in self.configured.secrets() {
-            let whole = SigningSecret::whole(Zeroizing::new(known.secret.to_owned()));
-            let signer = || self.with_env(|env| iam::access_key_signer(state, env, known.id));
-            if !self.settings.is_local && is_superseded(state, known.id, &whole, signer) {
-                alarms.push(format!(
-                    "the identity home has another secret for access key {}. From feature level \
-                     6, the one in this node's configuration is ignored: remove it, and change \
-                     secrets in the home",
-                    known.id
-                ));
-            }
-        }
+        alarms.extend(self.file_alarms(state));
         alarms
     }
 
@@ -262,11 +256,17 @@ impl AccessKeys {
         recovery: Option<&RecoveryKey>,
         restored: &[RestoredSecret],
     ) -> Vec<Proposal> {
-        let mut configured = self.configured.secrets();
+        let mut configured = self.renewable_secrets(state);
         self.with_env(|env| {
             let needed = restored
                 .iter()
-                .filter(|(id, _)| iam::lacks_secret(state, env, id));
+                .filter(|(id, _)| iam::lacks_secret(state, env, id))
+                // A repeated `recover` sends the secrets of its first run.
+                .filter(|(id, secret)| {
+                    !state
+                        .identity()
+                        .is_retired_secret(id, &SigningSecret::whole(secret.clone()))
+                });
             configured.extend(needed.map(|(id, secret)| iam::ConfiguredSecret { id, secret }));
             let node = self.group.node();
             iam::access_key_renewals(state, env, node, &configured, recovery, BATCH)

@@ -6,6 +6,7 @@ mod asymmetric;
 mod authorization;
 mod aws_answers;
 mod condition_keys;
+mod configured_secrets;
 mod cryptography;
 mod custom_key_stores;
 mod domain_keys;

@@ -37,7 +37,7 @@ fn both() -> (Fixture, Fixture, String) {
     (home, stolen, id)
 }
 
-fn follow(home: &Fixture, other: &mut Fixture) {
+pub(super) fn follow(home: &Fixture, other: &mut Fixture) {
     let position = other.state.identity().position();
     let entries = home.state.identity().entries_after(position).unwrap();
     let entries = entries.map(|entry| (**entry).clone()).collect();

@@ -255,6 +255,10 @@ impl State {
                 self.record_readmission(key, order);
                 Ok(Outcome::Applied)
             }
+            Command::RecordNodeSecrets { node, digests } => {
+                self.record_node_secrets(*node, digests);
+                Ok(Outcome::Applied)
+            }
             Command::RaiseLevel { to } => level::raise(self, *to),
             Command::RecordHistory {
                 region,

@@ -32,6 +32,9 @@ pub enum IdentityKey {
 
 impl std::fmt::Display for IdentityKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if let Some(id) = self.of_retired_secrets() {
+            return write!(f, "the secret of access key {}", id.escape_debug());
+        }
         let (kind, account, name) = match self {
             Self::User(account, name) => ("user", account, name),
             Self::Group(account, name) => ("group", account, name),

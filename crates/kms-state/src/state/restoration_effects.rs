@@ -38,7 +38,8 @@ impl State {
         tables! {
             carried: aliases, grants, identity, proposals, token_logins, destroyed_ids, usage,
                 service_events, access_key_usage, audit_outbox, stop_orders, deployment_orders,
-                profiles, undone_identities, seen_states, former_nodes, notices, readmissions;
+                profiles, undone_identities, seen_states, former_nodes, notices, readmissions,
+                node_secrets;
             // Compared below.
             other: meta, keys, key_stores, successions,
                 // The same rows, marked as restored or wrapped by the new root key.

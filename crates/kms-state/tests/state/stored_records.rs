@@ -699,6 +699,26 @@ fn removals_and_readmissions_are_golden_and_wait_for_their_level() {
     assert_eq!(restored.readmission_order(&key), Some(order));
 }
 
+#[test]
+fn node_secrets_and_retired_secrets_are_golden() {
+    let mut state = every_table();
+    let commands = [
+        Command::RaiseLevel {
+            to: Level::RETIRED_SECRETS,
+        },
+        Command::RecordNodeSecrets {
+            node: 2,
+            digests: [[3; 32]].into(),
+        },
+    ];
+    let secret = kms_crypto::sigv4::SigningSecret::whole("secret".to_owned().into());
+    let fingerprint = kms_state::iam::SecretFingerprint::new(&secret, "us-east-1", 20_000);
+    let record = hex::encode(encode(
+        &state.identity().retiring("ROOT", fingerprint.unwrap()),
+    ));
+    insta::assert_snapshot!(stored_forms(&mut state, commands, b"n") + &record);
+}
+
 /// Applies commands, and returns their encodings and the rows of `tables`.
 #[cfg(test)]
 fn stored_forms(

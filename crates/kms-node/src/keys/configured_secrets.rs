@@ -1,0 +1,95 @@
+//! Commits the root and service secrets that an operator has edited in this node's file, and warns
+//! of those that are ignored. `kms-ops/src/iam/configured_secrets.rs` decides.
+
+use kms_ops::iam::{self, ConfiguredSecret, FileSync, SecretStanding};
+use kms_state::{Level, Outcome, State};
+use std::time::Duration;
+
+use super::access_keys::AccessKeys;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+impl AccessKeys {
+    /// Ends once the Region knows this node's file, which is read only at the start.
+    pub(super) async fn sync_file(&self) {
+        if self.settings.is_local {
+            return;
+        }
+        // A witness has no domain keys, and serves no requests.
+        let is_needed = |state: &State| {
+            state.level() >= Level::RETIRED_SECRETS && state.domain_keys().next().is_some()
+        };
+        let mut applied = self.group.watch_applied();
+        drop(applied.wait_for(|applied| is_needed(&applied.state)).await);
+        loop {
+            match self.next_sync_step().await {
+                FileSync::Done => return,
+                FileSync::Wait => {}
+                FileSync::Propose(command) => {
+                    match self.group.propose(self.group.own_proposal(*command)).await {
+                        Ok(Outcome::Applied) => continue,
+                        outcome => {
+                            tracing::debug!(?outcome, "the configured secrets are not recorded yet")
+                        }
+                    }
+                }
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn next_sync_step(&self) -> FileSync {
+        // In an older view, an edit that was recorded long ago would look new.
+        let Ok(view) = self.group.read_view().await else {
+            return FileSync::Wait;
+        };
+        self.keyring.follow(&view.state);
+        let secrets = self.configured.secrets();
+        self.with_env(|env| {
+            iam::sync_configured_secrets(&view.state, env, self.group.node(), &secrets)
+        })
+    }
+
+    pub(super) fn standing(&self, state: &State, secret: &ConfiguredSecret<'_>) -> SecretStanding {
+        // A local cluster writes its nodes' files itself.
+        if self.settings.is_local {
+            return SecretStanding::Seed;
+        }
+        let stored = self.with_env(|env| iam::access_key_signer(state, env, secret.id));
+        secret.standing(state, self.group.node(), stored.as_ref())
+    }
+
+    pub(super) fn renewable_secrets(&self, state: &State) -> Vec<ConfiguredSecret<'_>> {
+        let mut secrets = self.configured.secrets();
+        secrets.retain(|secret| self.standing(state, secret).may_renew());
+        secrets
+    }
+
+    pub(super) fn file_alarms(&self, state: &State) -> Vec<String> {
+        let node = self.group.node();
+        let alarm = |secret: &ConfiguredSecret<'_>| {
+            let id = secret.id;
+            Some(match self.standing(state, secret) {
+                SecretStanding::Retired => format!(
+                    "the identity home has another secret for access key {id}. The one in the \
+                     configuration of node {node} is retired and refused: remove it, and restart \
+                     the node"
+                ),
+                SecretStanding::Superseded => format!(
+                    "the identity home has another secret for access key {id}. From feature level \
+                     6, the one in the configuration of node {node} is ignored: remove it. If it \
+                     was meant to replace the home's, that one still works: set a new secret on a \
+                     node of the home, and restart it"
+                ),
+                SecretStanding::Edited => format!(
+                    "node {node} has not committed its new secret for access key {id}, so the old \
+                     one still works elsewhere: check that the node is unlocked and has a leader"
+                ),
+                SecretStanding::Current | SecretStanding::Seed | SecretStanding::NotComparable => {
+                    return None;
+                }
+            })
+        };
+        self.configured.secrets().iter().filter_map(alarm).collect()
+    }
+}

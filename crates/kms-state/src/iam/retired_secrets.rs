@@ -1,0 +1,80 @@
+//! The earlier secrets of configured access keys, which must never work again (ADR 0013).
+//!
+//! They are stored as OIDC providers of the system account, because Regions of earlier releases
+//! must be able to follow the identity home, and to keep these records if they are promoted.
+
+use kms_crypto::sigv4::{SigningSecret, beginning};
+use kms_types::{AccountId, Timestamp};
+
+use super::{Identity, IdentityKey, IdentityRecord, OidcProvider};
+
+/// Recognizes a secret without revealing it: `REGION/DAY/SIGNATURE`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SecretFingerprint(String);
+
+impl SecretFingerprint {
+    /// Returns `None` if `secret` has only derived keys, and none for this Region and day.
+    pub fn new(secret: &SigningSecret, region: &str, day: u32) -> Option<Self> {
+        let signature = secret
+            .request_key(beginning(day), region, "kms")?
+            .sign("fingerprint");
+        Some(Self(format!("{region}/{day}/{}", hex::encode(signature))))
+    }
+
+    /// Returns `true` if it was made from `secret`.
+    pub fn matches(&self, secret: &SigningSecret) -> bool {
+        let mut parts = self.0.split('/');
+        let mut repeat = || Self::new(secret, parts.next()?, parts.next()?.parse().ok()?);
+        repeat().as_ref() == Some(self)
+    }
+
+    /// Returns the stored form.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl IdentityKey {
+    /// Returns the access key id, if this record lists its retired secrets.
+    pub fn of_retired_secrets(&self) -> Option<&str> {
+        match self {
+            Self::OidcProvider(AccountId::SYSTEM, id) => Some(id),
+            _ => None,
+        }
+    }
+}
+
+impl Identity {
+    /// Returns the earlier secrets of an access key, oldest first.
+    pub fn retired_secrets(&self, id: &str) -> Vec<SecretFingerprint> {
+        let record = self.oidc_provider(AccountId::SYSTEM, id);
+        let stored = record.into_iter().flat_map(|record| &record.thumbprints);
+        stored.cloned().map(SecretFingerprint).collect()
+    }
+
+    /// Returns `true` if `secret` is among them.
+    pub fn is_retired_secret(&self, id: &str, secret: &SigningSecret) -> bool {
+        self.retired_secrets(id)
+            .iter()
+            .any(|retired| retired.matches(secret))
+    }
+
+    /// Returns the record that retires one more secret.
+    pub fn retiring(&self, id: &str, secret: SecretFingerprint) -> IdentityRecord {
+        let mut retired = self.retired_secrets(id);
+        if !retired.contains(&secret) {
+            retired.push(secret);
+        }
+        IdentityRecord::OidcProvider(OidcProvider {
+            account: AccountId::SYSTEM,
+            url: id.to_owned(),
+            thumbprints: retired
+                .into_iter()
+                .map(|SecretFingerprint(text)| text)
+                .collect(),
+            client_ids: [].into(),
+            created_at: Timestamp::default(),
+            tags: [].into(),
+        })
+    }
+}

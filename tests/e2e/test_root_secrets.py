@@ -1,0 +1,57 @@
+"""A replaced root secret does not return by an election, a failback or a recovery."""
+
+import re
+
+from harness.cluster import wait_until
+from harness.production import EAST, WEST, Production, outcome, until
+
+
+def set_secret(site, node, secret):
+    text = re.sub(r"(?m)^secret_access_key = .*\n", "", node.config.read_text())
+    line = f'access_key_id = "{site.root_key[0]}"\n'
+    node.config.write_text(text.replace(line, f'{line}secret_access_key = "{secret}"\n'))
+    node.kill()
+    site.start(node)
+    return site.root_key[0], secret
+
+
+def assert_replaced(site, old, home):
+    # A later change of the home shows that each Region has the earlier ones.
+    until("ok", site.kms(home).list_keys)
+    site.create_user(home)
+    for node in site.of(EAST, WEST):
+        until("ok", site.kms(node).list_keys)
+        assert outcome(site.kms(node, old).list_keys) == "InvalidSignatureException", node.directory
+
+
+def test_a_node_that_was_missed_leads_without_bringing_the_old_secret_back(binary, tmp_path):
+    with Production(tmp_path, {EAST: 3, WEST: 1}, scheduled_backups=False) as site:
+        old, (first, second, _) = site.root_key, site.of(EAST)
+        for node in (first, second):
+            site.root_key = set_secret(site, node, "a" * 40)
+        site.run("node", "transfer-leader", 3, "--in", EAST)
+        assert_replaced(site, old, EAST)
+        assert "node 3 is retired" in site.fails("status")
+
+        set_secret(site, first, old[1])
+        assert_replaced(site, old, EAST)
+        assert "node 1 is retired" in site.fails("status")
+
+
+def test_neither_a_promotion_nor_a_failback_takes_the_secret_of_an_unchanged_file(binary, tmp_path):
+    with Production(tmp_path, scheduled_backups=False) as site:
+        old, [west] = site.root_key, site.of(WEST)
+        misplaced = set_secret(site, west, "b" * 40)
+        wait_until(lambda: "is ignored" in site.alarms(), "the edit outside the home is an alarm")
+        site.kill(EAST)
+        # Without the kit, the new home cannot read the secret that it retires.
+        site.run("region", "promote", "--lost", EAST, "--to", WEST)
+        assert outcome(site.kms(WEST, old).list_keys) == "ok"
+        assert outcome(site.kms(WEST, misplaced).list_keys) == "InvalidSignatureException"
+
+        site.root_key = set_secret(site, west, "a" * 40)
+        site.start(*site.of(EAST))
+        assert_replaced(site, old, WEST)
+        site.run("region", "promote", "--lost", WEST, "--to", EAST, "--kit", site.kit)
+        assert_replaced(site, old, EAST)
+        assert "is retired" in str(site.view(EAST)["alarms"]) and "secret" not in str(site.view(WEST)["alarms"])
