@@ -1,9 +1,10 @@
 """A replaced root secret does not return by an election, a failback or a recovery."""
 
 import re
+import shutil
 
 from harness.cluster import wait_until
-from harness.production import EAST, WEST, Production, outcome, until
+from harness.production import EAST, WEST, Production, findings, outcome, until
 
 
 def set_secret(site, node, secret):
@@ -55,3 +56,37 @@ def test_neither_a_promotion_nor_a_failback_takes_the_secret_of_an_unchanged_fil
         site.run("region", "promote", "--lost", WEST, "--to", EAST, "--kit", site.kit)
         assert_replaced(site, old, EAST)
         assert "is retired" in str(site.view(EAST)["alarms"]) and "secret" not in str(site.view(WEST)["alarms"])
+
+
+def test_a_recovery_carries_the_retirement_and_the_theft_of_another_history(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1, WEST: 1}, scheduled_backups=False) as site:
+        stolen, item = site.root_key, f"access key {site.root_key[0]}"
+        site.back_up()
+        old_copy = shutil.copytree(site.backups, tmp_path / "old")
+        site.fails("secrets", "--stolen-node", EAST)
+        successor = set_secret(site, site.of(EAST)[0], "a" * 40)
+        until("ok", site.kms(WEST, successor).list_keys)
+        site.back_up()
+        site.kill(EAST, WEST)
+        newest, site.backups = site.backups, old_copy
+        site.recover(site.placed(EAST), site.placed(WEST))
+        site.backups = newest
+        site.back_up()
+        site.kill(EAST, WEST)
+
+        question = site.fails(*site.recover_command(EAST, WEST))
+        choice = ["--history", re.search(rf"(?m)^  (\S+) \(.* has nodes at {site.of(WEST)[0].address}", question)[1]]
+        plan = site.json(*site.recover_command(EAST, WEST, flags=choice), check=False)["plan"]
+        assert findings(plan) >= {(EAST, "works_again", item), (EAST, "works_again", "theft")}
+        plan = site.recover(EAST, WEST, flags=[*choice, "--carry-denials"])
+        assert findings(plan) >= {(EAST, "carried", item), (EAST, "carried", "theft")}
+        assert "Set a new `secret_access_key`" in str(plan)
+        for region in (EAST, WEST):
+            for key in (stolen, successor):
+                assert outcome(site.kms(region, key).list_keys) == "UnrecognizedClientException"
+        assert "domain-key" in site.fails("secrets")
+
+        set_secret(site, site.of(EAST)[0], stolen[1])
+        assert outcome(site.kms(EAST, stolen).list_keys) == "UnrecognizedClientException"
+        site.root_key = set_secret(site, site.of(EAST)[0], "b" * 40)
+        assert_replaced(site, stolen, EAST)

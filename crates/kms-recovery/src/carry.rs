@@ -3,11 +3,12 @@
 //! That history may be a lab's, so nothing that crosses gives anyone access, encrypts new data
 //! under an existing key, or destroys anything.
 
-use kms_crypto::DomainKey;
+use kms_crypto::{DomainKey, sigv4::SigningSecret};
 use kms_os::{error::cannot_create, system::OsEntropy};
 use kms_state::{
     ControlRecord, IdentityChange, IdentityKey, IdentityRecord, Key, Lifecycle, MaterialInfo,
-    Membership, Phase, Register, Rotation, State, StopOrder, iam::AccessKeyOwner,
+    Membership, Notice, Phase, Register, Rotation, State, StopOrder,
+    iam::{AccessKeyOwner, SecretFingerprint},
 };
 use kms_types::{CustomerKeyManager, Epoch, KeyId, MaterialId, RecordVersion, Region};
 use std::{
@@ -24,6 +25,10 @@ pub(crate) struct CarryOver {
     stops: Vec<StopOrder>,
     disabled: BTreeSet<(Region, KeyId)>,
     pub(crate) deleted_access_keys: BTreeSet<String>,
+    retired_secrets: BTreeSet<(String, SecretFingerprint)>,
+    /// The access keys whose present secret is among those.
+    withdrawn_secrets: BTreeSet<String>,
+    thefts: BTreeMap<Region, Vec<(String, Notice)>>,
 }
 
 #[derive(Debug)]
@@ -43,8 +48,35 @@ impl CarryOver {
             Extra::Stop(order) => self.stops.push(order.clone()),
             Extra::Disabled(key) => self.disabled.extend([(from.region().clone(), *key)]),
             Extra::AccessKeyDeleted(id) => self.deleted_access_keys.extend([id.clone()]),
+            Extra::SecretRetired(id, secret) => {
+                self.retired_secrets.extend([(id.clone(), secret.clone())])
+            }
+            Extra::Theft(name, notice) => {
+                let notices = self.thefts.entry(from.region().clone()).or_default();
+                notices.push((name.clone(), notice.clone()));
+            }
             Extra::Replica(_) | Extra::DeletionCancelled(_) | Extra::Other { .. } => {}
         }
+    }
+
+    /// Returns `true` if a carried retirement covers an access key's present secret, or may do so
+    /// because no source can read that.
+    pub(crate) fn withdraw_if_retired(&mut self, id: &str, secret: Option<&SigningSecret>) -> bool {
+        let mut retired = self.retired_secrets.iter();
+        let is_retired = retired.any(|(known, retired)| {
+            known == id && secret.is_none_or(|secret| retired.matches(secret))
+        });
+        self.withdrawn_secrets
+            .extend(is_retired.then(|| id.to_owned()));
+        is_retired
+    }
+
+    pub(crate) fn removes_secret(&self, id: &str) -> bool {
+        self.deleted_access_keys.contains(id) || self.withdrawn_secrets.contains(id)
+    }
+
+    pub(crate) fn changes_identities(&self) -> bool {
+        !self.deleted_access_keys.is_empty() || !self.retired_secrets.is_empty()
     }
 
     pub(crate) fn has(&self, key: &KeyId, material: Option<MaterialId>) -> bool {
@@ -167,7 +199,26 @@ impl CarryOver {
                 });
             }
         }
+        if let Some(notices) = self.thefts.get(region) {
+            state.change_notices(notices, &[]);
+        }
+        // A witness has no identity records.
+        if state.identity().is_empty() {
+            return Ok(());
+        }
         // Every rebuilt Region has the same records, and makes the same changes to them.
+        for (id, secret) in &self.retired_secrets {
+            // The other history's new secret stays there, because it would give access.
+            let withdrawn = self.withdrawn_secrets.get(id).cloned();
+            let change = IdentityChange {
+                guards: Vec::new(),
+                puts: vec![state.identity().retiring(id, secret.clone())],
+                deletes: Vec::from_iter(withdrawn.map(IdentityKey::AccessKeySecret)),
+            };
+            state
+                .amend_identity(&change)
+                .map_err(cannot_create("the retirement of a secret"))?;
+        }
         for id in &self.deleted_access_keys {
             let Some(access_key) = state.identity().access_key(id) else {
                 continue;

@@ -4,9 +4,9 @@
 //! in the digests of the state at which the two histories forked.
 
 use kms_state::{
-    ControlRecord, IdentityKey, IdentityRecord, Key, Lifecycle, MaterialStatus, Register,
+    ControlRecord, IdentityKey, IdentityRecord, Key, Lifecycle, MaterialStatus, Notice, Register,
     RestrictionStage, State, StopOrder,
-    iam::{AccessKeyStatus, PolicyDocument},
+    iam::{AccessKeyStatus, PolicyDocument, SecretFingerprint},
 };
 use kms_types::{KeyArn, KeyId, MaterialId};
 use std::{
@@ -16,8 +16,8 @@ use std::{
 
 use crate::digests::{
     accounts_keys, active_materials, credentials, digest, grant_digest, has_changed_twice,
-    identity_digest, is_member, lifecycle_digest, permissions, policy_digest, record_digest,
-    stop_digest,
+    identity_digest, is_member, lifecycle_digest, notice_digest, permissions, policy_digest,
+    record_digest, retired_secrets, retirement_digest, stop_digest,
 };
 
 /// Something that only the other state has.
@@ -32,6 +32,10 @@ pub(crate) enum Extra {
     Stop(StopOrder),
     Disabled(KeyId),
     AccessKeyDeleted(String),
+    /// An earlier secret of a configured access key.
+    SecretRetired(String, SecretFingerprint),
+    /// The notice of one stolen secret, with its name.
+    Theft(String, Notice),
     /// A denial that is never carried over.
     Other {
         item: String,
@@ -100,6 +104,7 @@ pub(crate) fn compare(
     accounts_keys(other).for_each(|key| comparison.materials(key));
     accounts_keys(own).for_each(|key| comparison.key_denials(key));
     comparison.identities();
+    comparison.secrets();
     comparison.operator_denials();
     comparison.found
 }
@@ -296,6 +301,23 @@ impl<'a> Comparison<'a> {
                     self.name(key, what, fact, is_certain);
                 }
                 _ => {}
+            }
+        }
+    }
+
+    fn secrets(&mut self) {
+        let Self { own, other, .. } = *self;
+        for (id, secret) in retired_secrets(other) {
+            if !own.identity().retired_secrets(&id).contains(&secret) {
+                let fact = Fact::Has(retirement_digest(&secret));
+                self.add(Extra::SecretRetired(id, secret), fact, true);
+            }
+        }
+        for (name, notice) in other.notices() {
+            if *notice != Notice::KeptOut && own.notice(name).is_none() {
+                let fact = Fact::Has(notice_digest(name, notice));
+                // The own history may have seen it, and replaced or acknowledged the secret.
+                self.add(Extra::Theft(name.clone(), notice.clone()), fact, false);
             }
         }
     }

@@ -1,8 +1,8 @@
 //! The facts of a state, as the digests that a recovered Region stores.
 
 use kms_state::{
-    ControlRecord, Grant, IdentityKey, IdentityRecord, Key, Lifecycle, MaterialStatus, State,
-    StopOrder, encode,
+    ControlRecord, Grant, IdentityKey, IdentityRecord, Key, Lifecycle, MaterialStatus, Notice,
+    State, StopOrder, encode, iam::SecretFingerprint,
 };
 use kms_types::{AccountId, KeyId, MaterialId};
 use std::{collections::BTreeSet, fmt::Display};
@@ -38,6 +38,12 @@ pub(crate) fn digests(state: &State) -> BTreeSet<u64> {
             .revoked_operators()
             .keys()
             .map(|it| digest("revoked", it)),
+    );
+    all.extend(retired_secrets(state).map(|(_, secret)| retirement_digest(&secret)));
+    all.extend(
+        state
+            .notices()
+            .map(|(name, notice)| notice_digest(name, notice)),
     );
     all.extend(state.isolated().map(|it| digest("isolated", it)));
     all.extend(
@@ -77,6 +83,9 @@ pub(crate) fn credentials(state: &State) -> Option<BTreeSet<String>> {
 /// Returns a record without the parts that only mirror other records, or `None` if it permits
 /// nothing.
 pub(crate) fn permissions(record: &IdentityRecord) -> Option<IdentityRecord> {
+    if record.key().of_retired_secrets().is_some() {
+        return None;
+    }
     let mut record = record.clone();
     match &mut record {
         IdentityRecord::User(user) => user.access_keys.clear(),
@@ -126,6 +135,22 @@ pub(crate) fn grant_digest(grant: &Grant) -> u64 {
 
 pub(crate) fn stop_digest(order: &StopOrder) -> u64 {
     digest("stop", hex::encode(encode(&order.restriction)))
+}
+
+/// Returns each retired secret with its access key id.
+pub(crate) fn retired_secrets(state: &State) -> impl Iterator<Item = (String, SecretFingerprint)> {
+    let identity = state.identity();
+    let keys = identity.all().map(|stored| stored.record.key());
+    let ids = keys.filter_map(|key| key.of_retired_secrets().map(str::to_owned));
+    ids.flat_map(|id| std::iter::repeat(id.clone()).zip(identity.retired_secrets(&id)))
+}
+
+pub(crate) fn retirement_digest(secret: &SecretFingerprint) -> u64 {
+    digest("retired secret", secret.as_str())
+}
+
+pub(crate) fn notice_digest(name: &str, notice: &Notice) -> u64 {
+    digest("notice", hex::encode(encode(&(name, notice))))
 }
 
 pub(crate) fn identity_digest(key: &IdentityKey) -> u64 {

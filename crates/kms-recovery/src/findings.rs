@@ -152,6 +152,18 @@ impl Findings {
             Extra::AccessKeyDeleted(id) => {
                 (WorksAgain, format!("access key {id}"), "is deleted", kept)
             }
+            Extra::SecretRetired(id, _) => (
+                WorksAgain,
+                format!("access key {id}"),
+                "has a secret that is retired",
+                kept,
+            ),
+            Extra::Theft(..) => (
+                WorksAgain,
+                "theft".to_owned(),
+                "is reported",
+                "`meridian secrets` lists what to replace",
+            ),
             Extra::Other { item, what } => (WorksAgain, item.clone(), what.as_str(), kept),
         };
         let (kind, advice) = match remedy {

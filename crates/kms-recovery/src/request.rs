@@ -25,7 +25,8 @@ pub struct RecoveryRequest {
     pub carry_keys: bool,
     /// Carries over these keys, or their materials.
     pub carry_key: Vec<kms_types::KeyId>,
-    /// Carries over other histories' stops, disabled states and deletions of access keys.
+    /// Carries over other histories' stops, disabled states, deletions of access keys, retired
+    /// secrets and reported thefts.
     pub carry_denials: bool,
     /// The names of the histories to carry from. If empty, all that show no sign of forgery.
     pub carry_from: Vec<String>,

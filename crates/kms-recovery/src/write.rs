@@ -66,7 +66,7 @@ pub(crate) async fn execute(
             identities.iter().map(|it| it.voter.clone()),
         ))?,
     };
-    if !plan.carry.deleted_access_keys.is_empty() && !plan.can_change_identities() {
+    if plan.carry.changes_identities() && !plan.can_change_identities() {
         return Err(RecoveryError::HomeMoved);
     }
 
@@ -94,7 +94,7 @@ pub(crate) async fn execute(
         trusted: [own_authority, &plan.authorities.replace(own_authority, "")].concat(),
     };
     let mut secrets = rebuild.sources.access_secrets(&kit.backup_keys()?);
-    secrets.retain(|(id, _)| !plan.carry.deleted_access_keys.contains(id));
+    secrets.retain(|(id, _)| !plan.carry.removes_secret(id));
 
     let mut regions = BTreeMap::new();
     for (lost, identity) in plan.lost.iter().zip(&identities) {

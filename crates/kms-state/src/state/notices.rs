@@ -32,7 +32,8 @@ impl State {
         self.tables.notices.get(name)
     }
 
-    pub(crate) fn change_notices(&mut self, add: &[(String, Notice)], remove: &[(String, Notice)]) {
+    /// Stores and deletes notices, from [`Level::NOTICES`] on.
+    pub fn change_notices(&mut self, add: &[(String, Notice)], remove: &[(String, Notice)]) {
         if self.level() < Level::NOTICES {
             return;
         }

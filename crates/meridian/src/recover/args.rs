@@ -103,7 +103,8 @@ pub(crate) struct CarryArgs {
     /// Like --carry-keys, for one key. May be repeated.
     #[arg(long, value_name = "KEY_ID")]
     carry_key: Vec<kms_types::KeyId>,
-    /// Also apply other histories' key stops, disabled states and deletions of access keys.
+    /// Also apply other histories' key stops, disabled states, deletions of access keys, retired
+    /// secrets and reported thefts.
     #[arg(long)]
     carry_denials: bool,
     /// Carry only from this history and the Regions that ran with it [default: all others that show

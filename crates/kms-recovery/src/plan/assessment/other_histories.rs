@@ -1,8 +1,10 @@
 //! Decides for each key and denial of another history whether it is carried over or only named.
 
+use kms_crypto::sigv4::SigningSecret;
 use kms_node::backup::restore::Recovered;
-use kms_state::{Lifecycle, State};
+use kms_state::{Level, Lifecycle, State};
 use kms_types::{KeyId, KeyOrigin};
+use std::collections::BTreeMap;
 
 use super::Assessment;
 use crate::{
@@ -12,6 +14,7 @@ use crate::{
     compare::{Difference, Extra},
     error::RecoveryError,
     findings::{FindingKind, Remedy},
+    merge::Sources,
     plan::Method,
 };
 
@@ -76,8 +79,57 @@ impl Assessment<'_> {
                 self.findings
                     .add_difference(&difference, &other.name, &merged, remedy);
             }
+            self.compare_secrets(own, &merged, other, carry);
         }
         Ok(())
+    }
+
+    /// Withdraws the root and service secrets whose retirement is carried over, and names those
+    /// that differ although neither history records a replacement, as below feature level 8.
+    fn compare_secrets(
+        &mut self,
+        own: &Recovered,
+        merged: &State,
+        other: &Candidate,
+        carry: &mut CarryOver,
+    ) {
+        let keys = &self.survey.backup_keys;
+        let ours = match self.plan.method {
+            Method::Recover => self.rebuild.sources.access_secrets(keys),
+            Method::Restore { .. } => Sources(vec![own]).access_secrets(keys),
+        };
+        let theirs = BTreeMap::from_iter(Sources(vec![&other.data]).access_secrets(keys));
+        let mut ours = BTreeMap::from_iter(ours);
+        for id in merged
+            .identity()
+            .access_key_secrets()
+            .map(|stored| &stored.id)
+        {
+            let secret = ours.remove(id);
+            let differing = theirs
+                .get(id)
+                .filter(|theirs| Some(*theirs) != secret.as_ref());
+            let secret = secret.map(SigningSecret::whole);
+            let detail = if carry.withdraw_if_retired(id, secret.as_ref()) {
+                "has no working secret. Set a new `secret_access_key` for it in `meridian.toml` on \
+                 a node of the identity home, and restart that node"
+                    .to_owned()
+            } else if let Some(theirs) = differing.cloned().map(SigningSecret::whole)
+                && let Some(secret) = secret
+                && !merged.identity().is_retired_secret(id, &theirs)
+                && !other.data.state().identity().is_retired_secret(id, &secret)
+            {
+                format!(
+                    "has another secret in {}. If that is the newer one, the old one works again: \
+                     replace it after the recovery",
+                    other.name
+                )
+            } else {
+                continue;
+            };
+            self.findings
+                .add(FindingKind::Changed, format!("access key {id}"), detail);
+        }
     }
 
     fn recovers_all(&self) -> bool {
@@ -160,8 +212,18 @@ impl Assessment<'_> {
             Extra::AccessKeyDeleted(_) if !self.plan.can_change_identities() => {
                 Remedy::Manual("check that the identity home has deleted it too")
             }
+            Extra::SecretRetired(..) if !self.plan.can_change_identities() => {
+                Remedy::Manual("check that the identity home has replaced it too")
+            }
+            Extra::Theft(..) if merged.level() < Level::NOTICES => {
+                Remedy::Manual("raise the feature level, and report it again")
+            }
             // The operator has declined these before, or has lifted them since.
-            Extra::Stop(_) | Extra::Disabled(_) | Extra::AccessKeyDeleted(_)
+            Extra::Stop(_)
+            | Extra::Disabled(_)
+            | Extra::AccessKeyDeleted(_)
+            | Extra::SecretRetired(..)
+            | Extra::Theft(..)
                 if request.carry_from.is_empty() && ancestry::is_settled(merged, &from.data) =>
             {
                 Remedy::Excluded {
@@ -169,9 +231,11 @@ impl Assessment<'_> {
                     flag: "--carry-denials",
                 }
             }
-            Extra::Stop(_) | Extra::Disabled(_) | Extra::AccessKeyDeleted(_) => {
-                with_flag(request.carry_denials, "--carry-denials")
-            }
+            Extra::Stop(_)
+            | Extra::Disabled(_)
+            | Extra::AccessKeyDeleted(_)
+            | Extra::SecretRetired(..)
+            | Extra::Theft(..) => with_flag(request.carry_denials, "--carry-denials"),
             Extra::Other { .. } => Remedy::Manual("repeat that after the recovery"),
         })
     }
