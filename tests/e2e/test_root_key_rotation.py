@@ -121,11 +121,13 @@ def test_the_journal_of_a_rekey_that_was_finished_elsewhere_does_not_skip_the_ne
     first = copy_files(site, node)
     rekey = ["region", "rekey", EAST, "--confirm", EAST, "--files"]
     # More rounds than a root key file has room for retired keys.
-    for _ in range(4):
+    for is_mistyped in (False, True, False, True):
         before = site.view(EAST)
         assert "Put root.key and signing.key in their places" in site.fails(*rekey, first)
         distribute(site, EAST, first / "signing.key", first / "root.key")
         wait_until(lambda: len(site.view(EAST)["root_keys"]) == 2, "the node has read the files")
+        if is_mistyped:
+            site.fails("region", "rekey", EAST, "--confirm", "typo", "--files", first)
         site.run(*rekey, copy_files(site, node))
         after = site.view(EAST)
         assert after["signing_key"] != before["signing_key"] and before["own_root_key"] not in after["root_keys"]

@@ -1,6 +1,7 @@
 """After the procedures of docs/operate/theft.md, nothing that was copied works, or it is listed."""
 
 import contextlib
+import json
 import shutil
 
 import pytest
@@ -128,9 +129,11 @@ def test_a_theft_is_recorded_by_a_run_that_continues_after_the_signing_key_has_c
     with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
         command, files = begin_rekey(site, EAST)
         journal = files / "rekey-in-progress.json"
-        unfinished = journal.read_bytes()
+        unfinished = json.loads(journal.read_text())
         finish_rekey(site, command)
-        journal.write_bytes(unfinished)
+        view = site.view(EAST)
+        switch = {"new_signing_key": view["signing_key"], "old_domain_key": view["domain_keys"][-1]["version"]}
+        journal.write_text(json.dumps(unfinished | {"switch": switch}))
         site.run(*command, "--stolen")
         assert exposed(site) == {"issuer", "credential", "sessions"}
 

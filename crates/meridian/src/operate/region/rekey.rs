@@ -5,10 +5,10 @@
 
 pub(super) mod key_files;
 
-use self::key_files::{KeyFiles, NewKeys};
+use self::key_files::{KeyFiles, KeySwitch, NewKeys};
 use clap::Args;
 use kms_admin::{
-    AdminClient,
+    AdminClient, AdminError, OperatorError,
     access::Access,
     admin_messages::{self as messages, cost_request::Command},
     confirm::ConfirmArgs,
@@ -137,11 +137,17 @@ async fn replace_keys(
     until_taken_up(access, &status, &next, args.files.as_deref()).await?;
     request.stolen_credentials_replaced =
         Exposures::recorded(access).await.are_credentials_replaced();
-    files.record_switch(&next)?;
+    files.record_switch(Some(KeySwitch::new(&next.signing_key, &status)))?;
     // The signing key goes first: the node checks what was confirmed before anything is lost.
     request.verifying_key = next.signing_key.clone();
     let rekey = async |leader: &mut AdminClient| Ok(leader.region_rekey(request.clone()).await?);
-    done.push(access.command(region, rekey).await?.summary);
+    let reply = access.command(region, rekey).await;
+    if let Err(OperatorError::Refused(AdminError::Invalid(_) | AdminError::Refused(_))) = reply
+        && status.known_signing_key != next.signing_key
+    {
+        files.record_switch(None)?;
+    }
+    done.push(reply?.summary);
     if let (Some(keep), Some(file)) = (next.root_key, &files.root_key) {
         done.push(
             retire_when_enrolled(access, region, keep, false)

@@ -50,8 +50,24 @@ struct Journal {
     began_at: String,
     root_keys: Vec<String>,
     signing_keys: Vec<String>,
-    /// The new signing key, from when this run may have made the Region use it.
-    switched_to: Option<String>,
+    /// Set once this run may have made the Region use the new signing key.
+    switch: Option<KeySwitch>,
+}
+
+/// How the Region looks between a rekey's first change and its last.
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct KeySwitch {
+    new_signing_key: String,
+    old_domain_key: Option<u32>,
+}
+
+impl KeySwitch {
+    pub(super) fn new(signing_key: &str, region: &NodeStatus) -> Self {
+        Self {
+            new_signing_key: signing_key.to_owned(),
+            old_domain_key: region.domain_keys.last().map(|key| key.version),
+        }
+    }
 }
 
 impl Journal {
@@ -71,7 +87,7 @@ impl Journal {
             began_at: now().to_rfc3339(),
             root_keys,
             signing_keys,
-            switched_to: None,
+            switch: None,
         }
     }
 
@@ -83,7 +99,7 @@ impl Journal {
                 .root_keys
                 .iter()
                 .any(|key| self.root_keys.contains(key));
-        self.switched_to.as_ref() == Some(&region.known_signing_key)
+        self.switch == Some(KeySwitch::new(&region.known_signing_key, region))
             || self.signing_keys.contains(&region.known_signing_key) && has_old_root_key
     }
 }
@@ -131,15 +147,11 @@ impl KeyFiles {
         })
     }
 
-    /// Records that this run is about to make the Region use the new keys.
-    pub(super) fn record_switch(&self, next: &NewKeys) -> Result<(), Failure> {
+    /// Records that this run is about to make the Region use the new keys, or that it was refused.
+    pub(super) fn record_switch(&self, switch: Option<KeySwitch>) -> Result<(), Failure> {
         let journal = self.journal().read::<Journal>()?;
         let journal = journal.ok_or(KeyError::Unverified("the journal was deleted"))?;
-        let switched_to = Some(next.signing_key.clone());
-        self.journal().write(&Journal {
-            switched_to,
-            ..journal
-        })
+        self.journal().write(&Journal { switch, ..journal })
     }
 
     /// Ends the rekey: the next one makes new keys again.
@@ -231,7 +243,10 @@ mod tests {
                 is_current
             );
         }
-        journal.switched_to = Some("t".into());
+        journal.switch = Some(KeySwitch::new("t", &region("ab", "s")));
+        let mut finished = region("b", "t");
+        finished.domain_keys.push(Default::default());
+        assert!(!journal.is_current(&finished));
         assert!(journal.is_current(&region("b", "t")));
         assert!(!journal.is_current(&region("c", "u")));
     }
