@@ -39,10 +39,8 @@ def assert_does_not_unlock(site, node, file, ciphertext):
     wait_until(has_given_up, "the node says that its root key is wrong")
 
 
-@pytest.mark.parametrize(
-    ("source", "form"),
-    settings.some([("node", "plain"), ("node", "sealed"), ("operator", "sealed"), ("operator", "plain")], 2),
-)
+@pytest.mark.parametrize("source", ["node", "operator"])
+@pytest.mark.parametrize("form", ["plain", "sealed"])
 def test_after_each_of_five_rotations_no_earlier_file_unlocks_a_node(binary, tmp_path, source, form):
     # The file's Region is not the first, which commands default to.
     with Production(tmp_path, {EAST: 1, WEST: 3 if settings.FULL else 1}, scheduled_backups=False) as site:
@@ -67,8 +65,10 @@ def test_after_each_of_five_rotations_no_earlier_file_unlocks_a_node(binary, tmp
             site.run("root-key", "retire", "--file", file, "--in", WEST, *opener)
 
             current = copy_files(site, node.directory) / "root.key"
-            for old in earlier if settings.FULL else earlier[-1:]:
+            for old in earlier:
                 assert_does_not_unlock(site, node, old, ciphertext)
+            if form == "sealed":
+                assert "was retired" in site.fails("root-key", "unlock", "--in", WEST, *opener)
             restart_with(site, node, current)
             until("ok", site.kms(node).decrypt, CiphertextBlob=ciphertext)
 
@@ -81,7 +81,7 @@ def site(binary, tmp_path):
 
 def test_a_rotation_that_added_no_key_does_not_end_in_success(site):
     node = site.nodes[0].directory
-    file = copy_files(site, node) / "root.key"
+    file, original = (copy_files(site, node) / "root.key" for _ in range(2))
     in_use = site.view(EAST)["root_keys"]
     meridian("root-key", "rotate", "--file", file)
     distribute(site, EAST, file)
@@ -89,7 +89,9 @@ def test_a_rotation_that_added_no_key_does_not_end_in_success(site):
 
     outdated = copy_files(site, node) / "root.key"
     shutil.copy(outdated, file)
-    assert "not checked" in meridian("root-key", "rotate", "--file", file).stderr
+    offline = meridian("root-key", "rotate", "--file", file)
+    assert "not checked" in offline.stderr and "Copy it" not in offline.stdout
+    assert "outdated" in site.fails("root-key", "rotate", "--file", original)
     assert "nothing was retired" in site.fails("root-key", "retire", "--file", file)
 
     added = site.json("root-key", "rotate", "--file", file)

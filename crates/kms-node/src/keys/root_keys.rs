@@ -94,8 +94,14 @@ impl KeyFiles {
         if self.keyring.root_keys().is_none() {
             tracing::info!("the root key is unlocked");
         }
+        let newest = keys.newest().recipient();
         self.keyring.set_root_keys(keys);
-        self.keyring.follow(&self.group.applied().state);
+        let state = &self.group.applied().state;
+        if !self.keyring.opens(state) && state.is_root_key_retired(newest) {
+            return Err(format!(
+                "root key {newest} was retired: replace the file with a copy from another node"
+            ));
+        }
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! `meridian root-key rotate`: puts a new root key into a Region's file.
 
 use futures::future::join_all;
-use kms_admin::OperatorError;
+use kms_admin::{OperatorError, admin_messages::NodeStatus};
 use kms_os::{say, say_err, system::OsEntropy};
 use kms_rootkey::{FileProvider, RootKeyProvider};
 use meridian_local::layout::{Cluster, DataDir};
@@ -57,6 +57,7 @@ async fn prepare(file: &FileProvider, args: &RegionArgs) -> Result<(), Failure> 
     let found = plan_for(file, args).await?;
     // Otherwise the `retire` of this rotation could report the success of an earlier one.
     retire::forget_interrupted_run(file)?;
+    let is_checked = matches!(found, FileCheck::Planned(_));
     let (status, dropped) = match found {
         FileCheck::NotChecked(why) => {
             say_err!(
@@ -98,9 +99,14 @@ async fn prepare(file: &FileProvider, args: &RegionArgs) -> Result<(), Failure> 
         for key in &dropped {
             say!("Root key {key} is retired, and was dropped from the file.");
         }
+        say!("`{path}` begins with root key {name}, followed by the earlier one.");
+        if !is_checked {
+            return say!(
+                "The file is unchanged. Distribute it only if you have just added that key."
+            );
+        }
         say!(
-            "`{path}` begins with root key {name}, followed by the earlier one.\n\
-             Copy it over the root key file of every node of the Region, in any order: nodes \
+            "Copy it over the root key file of every node of the Region, in any order: nodes \
              reload it\nwithin a second, and may restart at any time. Keep a copy off the nodes. \
              When all have it:\n  meridian root-key retire --file {path} --admin ..."
         );
@@ -116,57 +122,52 @@ enum FileCheck {
 
 async fn plan_for(file: &FileProvider, args: &RegionArgs) -> Result<FileCheck, Failure> {
     let keys = key_names(file)?;
-    if keys.len() == 1 {
-        return Ok(FileCheck::Planned(RotationPlan {
+    let responses = ask_regions(args).await;
+    let statuses = || responses.iter().flatten();
+    let plan = statuses().find_map(|status| RotationPlan::new(&keys, status));
+    let mut retired = statuses().flat_map(|status| &status.retired_root_keys);
+    let is_outdated =
+        plan.is_none() && retired.any(|name| keys.iter().any(|key| key.to_string() == *name));
+    let unrelated = || {
+        let names: Vec<_> = statuses().map(|status| status.region.as_str()).collect();
+        KeyError::UnrelatedFile {
+            path: file.path().to_owned(),
+            region: names.join("` or `"),
+        }
+    };
+    let error = responses
+        .iter()
+        .find_map(|response| response.as_ref().err());
+    Ok(match (plan, error) {
+        _ if is_outdated => return Err(unrelated().into()),
+        _ if keys.len() == 1 => FileCheck::Planned(RotationPlan {
             retired: Vec::new(),
             progress: RotationProgress::Finished,
-        }));
-    }
-    // A local cluster is also the target of a command that names none.
-    let is_local = matches!(args.access, Target::Local(_));
-    let no_access = || FileCheck::NotChecked("there is no operator access to its Region".into());
+        }),
+        (Some(plan), _) => FileCheck::Planned(plan),
+        // A local cluster is also the target of a command that names none.
+        _ if matches!(args.access, Target::Local(_)) => {
+            FileCheck::NotChecked("there is no operator access to its Region".into())
+        }
+        (None, Some(error)) => FileCheck::NotChecked(error.explain()),
+        (None, None) => return Err(unrelated().into()),
+    })
+}
+
+/// The file does not name its Region, so without `--in` all are asked.
+async fn ask_regions(args: &RegionArgs) -> Vec<Result<NodeStatus, Failure>> {
     let access = match args.access.open() {
         Ok(access) => access,
-        Err(_) if is_local => return Ok(no_access()),
-        Err(error) => return Ok(FileCheck::NotChecked(error.explain())),
+        Err(error) => return vec![Err(error)],
     };
-    // The file does not name its Region, so without --in all are asked.
     let mut regions: Vec<_> = access.data_regions().map(Some).collect();
     if args.region.is_some() || regions.is_empty() {
         regions = vec![args.region.as_ref()];
     }
-    let responses = join_all(
+    join_all(
         regions
             .into_iter()
             .map(|region| leader_status(&access, region)),
     )
-    .await;
-    let statuses = responses.iter().flatten();
-    let plans = statuses
-        .clone()
-        .filter_map(|status| RotationPlan::new(&keys, status));
-    // If Regions share a file, a key stays until the last of them has retired it.
-    if let Some(plan) = plans.min_by_key(|plan| plan.retired.len()) {
-        return Ok(FileCheck::Planned(plan));
-    }
-    let mut retired = statuses
-        .clone()
-        .flat_map(|status| &status.retired_root_keys);
-    let is_outdated = retired.any(|name| keys.iter().any(|key| key.to_string() == *name));
-    match responses
-        .iter()
-        .find_map(|response| response.as_ref().err())
-    {
-        Some(error) if !is_outdated => Ok(FileCheck::NotChecked(error.explain())),
-        None if is_local && !is_outdated => Ok(no_access()),
-        _ => {
-            let names: Vec<_> = statuses.map(|status| status.region.as_str()).collect();
-            let path = file.path().to_owned();
-            Err(KeyError::UnrelatedFile {
-                path,
-                region: names.join("` or `"),
-            }
-            .into())
-        }
-    }
+    .await
 }
