@@ -34,7 +34,9 @@ def test_an_unknown_authority_fails_both_checks_unless_it_is_accepted(binary, tm
     with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
         ciphertext = site.encrypt(EAST, site.create_key(EAST))
         site.back_up()
+        first_kit = site.kit
         site.replace_authority()
+        assert "made no new kit" in site.run("kit", "replace", "--kit", first_kit, "--output", site.kit.parent).stderr
         assert site.json(*checks(site)[0])["authenticity"] == "signed"
         # This kit still decrypts the backup, but has forgotten the first authority.
         site.replace_authority()

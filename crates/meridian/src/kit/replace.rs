@@ -78,12 +78,12 @@ pub(super) async fn run(args: &ReplaceArgs) -> Result<(), Failure> {
     let access = Access::new(new.operator(old_pem)?, Contact::read_all(&operator)?);
     let mut leaders = AllLeaders::find(&access, &new).await?;
     let mut root = new.next_root(&old, &leaders.registrations())?;
+    let was_retired = is_retired(&root, old_pem);
     // The thief can read new secrets until the old authority is retired, but not afterwards.
-    if args.stolen && (!is_retired(&root, old_pem) || Exposures::recorded(&access).await.is_empty())
-    {
+    if args.stolen && (!was_retired || Exposures::recorded(&access).await.is_empty()) {
         Theft::Kit.report(&access).await;
     }
-    if !is_retired(&root, old_pem) {
+    if !was_retired {
         let deadline = Instant::now() + RELOAD_WAIT;
         let asked =
             async |leaders: &mut _| nodes_to_update(args, &access, leaders, &new, old_pem).await;
@@ -105,7 +105,7 @@ pub(super) async fn run(args: &ReplaceArgs) -> Result<(), Failure> {
         &mut root.authorities,
         vec![new_pem.clone()],
     ));
-    others.extend((!is_retired(&root, old_pem)).then(|| old_pem.to_owned()));
+    others.extend((!was_retired).then(|| old_pem.to_owned()));
     root.replaced_recipients
         .extend(old.backup_keys()?.iter().map(|key| key.public().id()));
     root.retired.extend(
@@ -118,9 +118,17 @@ pub(super) async fn run(args: &ReplaceArgs) -> Result<(), Failure> {
     replace_private(&operator.join("ca.pem"), new_pem.as_bytes())?;
     let secrets = Theft::Kit.remaining(&access, args.stolen).await;
     let kit = args.output.join(FILE);
+    if was_retired {
+        kms_os::say_err!(
+            "warning: an earlier run has made this replacement, and this one made no new kit. \
+             `{}` still works: to replace it, pass it as --kit, with a new --output.",
+            kit.display()
+        );
+    }
     say::answer(
         args.json,
-        &json!({ "kit": kit, "operator": operator, "secrets": secrets.as_json() }),
+        &json!({ "kit": kit, "operator": operator, "secrets": secrets.as_json(),
+            "already_replaced": was_retired }),
         || {
             say!(
                 "The old authority is retired. Use `{}` from now on.",
