@@ -39,9 +39,12 @@ impl RegionalChange {
         let is_conflicting = match command {
             // With a turn, these would make DisableKey wait for other Regions.
             Command::ProposeRecord { .. } | Command::ProposeImport { .. } => return None,
-            Command::CreateGrant(_) | Command::RetireGrant { .. } | Command::RevokeGrant { .. } => {
-                false
-            }
+            Command::CreateGrant(_)
+            | Command::RetireGrant { .. }
+            | Command::RevokeGrant { .. }
+            | Command::CreateAlias { .. }
+            | Command::UpdateAlias { .. }
+            | Command::DeleteAlias { .. } => false,
             _ => true,
         };
         Some(Self {
