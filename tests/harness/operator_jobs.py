@@ -176,7 +176,9 @@ class Operator:
 
     def change_root_key(self, region: str, *command: object) -> None:
         first, *others = self.site.of(region)
-        self.site.run("root-key", *command, "--file", first.directory / "root.key", *self.unseal)
+        done = self.site.run("root-key", *command, "--file", first.directory / "root.key", *self.unseal, check=False)
+        # A fallible operator's earlier attempt may have finished. The judge checks that the old key is retired.
+        assert done.returncode == 0 or (self.is_fallible and "already uses only" in done.stderr), done.stderr
         for node in others:
             install(first.directory / "root.key", node.directory)
 
