@@ -133,3 +133,23 @@ def test_the_journal_of_a_rekey_that_was_finished_elsewhere_does_not_skip_the_ne
         site.run(*rekey, copy_files(site, node))
         after = site.view(EAST)
         assert after["signing_key"] != before["signing_key"] and before["own_root_key"] not in after["root_keys"]
+
+
+@pytest.mark.parametrize("has_journal", [True, False])
+def test_a_theft_replaces_the_keys_of_a_routine_rekey_that_were_on_the_nodes(site, has_journal):
+    node = site.nodes[0].directory
+    files = copy_files(site, node)
+    rekey = ["region", "rekey", EAST, "--confirm", EAST, "--files"]
+
+    def begin(enrolled, *flags):
+        assert "Put root.key and signing.key in their places" in site.fails(*rekey, files, *flags)
+        distribute(site, EAST, files / "signing.key", files / "root.key")
+        wait_until(lambda: len(site.view(EAST)["root_keys"]) == enrolled, "the node has read the files")
+
+    begin(2)
+    stolen = site.view(EAST)
+    files = files if has_journal else copy_files(site, node)
+    begin(3, "--stolen")
+    site.run(*rekey, files if has_journal else copy_files(site, node), "--stolen")
+    after = site.view(EAST)
+    assert after["signing_key"] not in stolen["signing_keys"] and not {*after["root_keys"]} & {*stolen["root_keys"]}

@@ -185,6 +185,12 @@ impl Exposures {
         self.found.is_empty()
     }
 
+    pub(crate) fn lists(&self, kind: SecretKind, region: &Region) -> bool {
+        let mut found = self.found.iter();
+        found
+            .any(|(name, regions)| SecretEntry::is_among(name, &[kind]) && regions.contains(region))
+    }
+
     /// Returns `true` if no node can give a thief a session, which would work in every Region.
     pub(crate) fn are_credentials_replaced(&self) -> bool {
         let kinds = [SecretKind::Credential, SecretKind::AccessKey];

@@ -5,7 +5,7 @@
 
 pub(super) mod key_files;
 
-use self::key_files::{KeyFiles, KeySwitch, NewKeys};
+use self::key_files::{KeyFiles, KeySwitch, NewKeys, RekeyReason};
 use clap::Args;
 use kms_admin::{
     AdminClient, AdminError, OperatorError,
@@ -124,7 +124,17 @@ async fn replace_keys(
     let command = Command::RegionRekey(request.clone());
     request.confirmation = args.confirm.of_command(&mut leader, command).await?;
     let files = find_files(args, access, &status)?;
-    let next = files.add_new_keys(&status)?;
+    let reason = match args.stolen {
+        false => RekeyReason::Routine,
+        true if Exposures::recorded(access)
+            .await
+            .lists(SecretKind::SigningKey, &args.region) =>
+        {
+            RekeyReason::ReportedTheft
+        }
+        true => RekeyReason::NewTheft,
+    };
+    let next = files.add_new_keys(&status, reason)?;
     let theft = Theft::of_node(&args.region, &status);
     if args.stolen {
         // The notices of both kinds name the signing key in use, which may be the new one already.

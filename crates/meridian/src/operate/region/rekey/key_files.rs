@@ -44,6 +44,15 @@ pub(super) struct NewKeys {
     pub(super) signing_key: String,
 }
 
+/// Decides whether the keys of an unfinished rekey count as new. If they were on the nodes before
+/// the theft was reported, the thief may have them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RekeyReason {
+    Routine,
+    NewTheft,
+    ReportedTheft,
+}
+
 /// The public names of the keys that a thief may have.
 #[derive(Serialize, Deserialize)]
 struct Journal {
@@ -52,6 +61,9 @@ struct Journal {
     signing_keys: Vec<String>,
     /// Set once this run may have made the Region use the new signing key.
     switch: Option<KeySwitch>,
+    /// Whether it began without `--stolen`. Journals of 0.3.0 do not say.
+    #[serde(default)]
+    is_routine: bool,
 }
 
 /// How the Region looks between a rekey's first change and its last.
@@ -72,23 +84,36 @@ impl KeySwitch {
 
 impl Journal {
     /// Takes the names in the two files, the newest first and without retired root keys.
-    fn new(mut root_keys: Vec<String>, mut signing_keys: Vec<String>, region: &NodeStatus) -> Self {
+    fn new(
+        mut root_keys: Vec<String>,
+        mut signing_keys: Vec<String>,
+        region: &NodeStatus,
+        reason: RekeyReason,
+    ) -> Self {
         // Only a rekey puts a signing key in front of the one in use. It was begun without this
         // journal: by an earlier release, or in a directory from which the two files were copied.
-        if let Some(newest) = signing_keys.first_mut()
-            && *newest != region.known_signing_key
+        if reason != RekeyReason::NewTheft
+            && signing_keys
+                .first()
+                .is_some_and(|newest| *newest != region.known_signing_key)
         {
-            newest.clone_from(&region.known_signing_key);
+            signing_keys.remove(0);
             if root_keys.len() > 1 {
                 root_keys.remove(0);
             }
         }
+        signing_keys.push(region.known_signing_key.clone());
         Self {
+            is_routine: reason == RekeyReason::Routine,
             began_at: now().to_rfc3339(),
             root_keys,
             signing_keys,
             switch: None,
         }
+    }
+
+    fn is_overtaken_by(&self, reason: RekeyReason) -> bool {
+        self.is_routine && reason != RekeyReason::Routine && self.switch.is_none()
     }
 
     /// Returns `false` if another run has since replaced the keys, as from a copy of the files.
@@ -106,7 +131,11 @@ impl Journal {
 
 impl KeyFiles {
     /// Returns the new keys, after adding those that the files do not have yet.
-    pub(super) fn add_new_keys(&self, status: &NodeStatus) -> Result<NewKeys, Failure> {
+    pub(super) fn add_new_keys(
+        &self,
+        status: &NodeStatus,
+        reason: RekeyReason,
+    ) -> Result<NewKeys, Failure> {
         let seeds = read_seeds(&self.signing_key)?;
         self.check_related(&seeds, status)?;
         let mut root_keys = Vec::new();
@@ -118,13 +147,28 @@ impl KeyFiles {
             )?;
             root_keys.extend(key_names(file)?.iter().map(ToString::to_string));
         }
-        let journal = match self.journal().read::<Journal>()? {
-            Some(journal) if journal.is_current(status) => {
+        let earlier = self
+            .journal()
+            .read::<Journal>()?
+            .filter(|journal| journal.is_current(status));
+        let journal = match earlier {
+            Some(journal) if !journal.is_overtaken_by(reason) => {
                 kms_os::say_err!("Continuing the rekey that began at {}.", journal.began_at);
                 journal
             }
-            _ => {
-                let journal = Journal::new(root_keys, seeds.iter().map(name).collect(), status);
+            overtaken => {
+                let reason = overtaken.map_or(reason, |_| RekeyReason::NewTheft);
+                let journal =
+                    Journal::new(root_keys, seeds.iter().map(name).collect(), status, reason);
+                if seeds
+                    .first()
+                    .is_some_and(|newest| !journal.signing_keys.contains(&name(newest)))
+                {
+                    kms_os::say_err!(
+                        "Continuing a rekey that began with other copies of the files. Whether a \
+                         stolen node had its new keys is not checked: if so, run another afterwards."
+                    );
+                }
                 self.journal().write(&journal)?;
                 journal
             }
@@ -229,7 +273,12 @@ mod tests {
 
     #[test]
     fn a_journal_ends_when_another_run_replaces_a_key() {
-        let mut journal = Journal::new(names("a"), names("s"), &region("a", "s"));
+        let mut journal = Journal::new(
+            names("a"),
+            names("s"),
+            &region("a", "s"),
+            RekeyReason::Routine,
+        );
         for (root_keys, signing_key, is_current) in [
             ("a", "s", true),
             ("ab", "s", true),
