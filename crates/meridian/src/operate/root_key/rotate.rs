@@ -138,6 +138,12 @@ async fn plan_for(file: &FileProvider, args: &RegionArgs) -> Result<FileCheck, F
     let error = responses
         .iter()
         .find_map(|response| response.as_ref().err());
+    if keys.len() == 1 && plan.is_none() && !is_outdated {
+        say_err!(
+            "note: no Region has confirmed that this file has its present key. Keep the nodes' \
+             files until `retire` has succeeded."
+        );
+    }
     Ok(match (plan, error) {
         _ if is_outdated => return Err(unrelated().into()),
         _ if keys.len() == 1 => FileCheck::Planned(RotationPlan {
