@@ -169,20 +169,31 @@ fn depends_on_key_type(body: &Value) -> bool {
             .contains("${kms:multiregionkeytype")
 }
 
+/// Returns whether a new Deny may lock clients out of only one replica, or could not be taken back
+/// there.
+pub(crate) fn may_lock_out(deny: &Value, regions: [&str; 2]) -> bool {
+    may_break_failover(deny, regions) || depends_on_key_type(deny) && covers(deny, "PutKeyPolicy")
+}
+
 /// Clients and AWS services can work with a grant alone, so its operations are those that they
-/// need. The statement must be normalized, which puts its actions in lower case.
+/// need.
 fn covers_client_action(statement: &Value) -> bool {
-    GrantOperation::ALL.iter().any(|operation| {
-        let action = format!("kms:{operation}").to_lowercase();
-        let is_in = |patterns: &Value| {
-            let mut patterns = as_list(patterns).iter().filter_map(Value::as_str);
-            patterns.any(|pattern| WildMatch::new(pattern).matches(&action))
-        };
-        match statement.get("NotAction") {
-            Some(excepted) => !is_in(excepted),
-            None => statement.get("Action").is_some_and(is_in),
-        }
-    })
+    GrantOperation::ALL
+        .iter()
+        .any(|operation| covers(statement, operation.as_str()))
+}
+
+/// The statement must be normalized, which puts its actions in lower case.
+fn covers(statement: &Value, operation: &str) -> bool {
+    let action = format!("kms:{operation}").to_lowercase();
+    let is_in = |patterns: &Value| {
+        let mut patterns = as_list(patterns).iter().filter_map(Value::as_str);
+        patterns.any(|pattern| WildMatch::new(pattern).matches(&action))
+    };
+    match statement.get("NotAction") {
+        Some(excepted) => !is_in(excepted),
+        None => statement.get("Action").is_some_and(is_in),
+    }
 }
 
 fn may_depend_on_region(body: &Value, regions: [&str; 2]) -> bool {

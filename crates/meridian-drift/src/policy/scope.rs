@@ -11,7 +11,7 @@ use crate::{
         statements_mut,
     },
     settings::KeySettings,
-    substitution::{may_tell_apart, translate_policy},
+    substitution::{may_lock_out, may_tell_apart, translate_policy},
 };
 
 /// A statement as one replica evaluates it.
@@ -148,10 +148,11 @@ fn is_safe(candidate: &Value, copy: &Value, source: &KeySettings, target: &KeySe
                 .iter()
                 .any(|it| is_deny(it) == deny && may_overlap(it, body))
         };
-        let is_uncertain = may_tell_apart(body, [&source.key.region, &target.key.region]);
-        if is_uncertain
-            && there.is_active
-            && (touches(&removed, is_deny(body)) || is_deny(body) && added.contains(&body))
+        let regions = [source, target].map(|replica| replica.key.region.as_str());
+        let is_new_deny = is_deny(body) && added.contains(&body);
+        if there.is_active
+            && (may_tell_apart(body, regions) && touches(&removed, is_deny(body))
+                || is_new_deny && may_lock_out(body, regions))
         {
             return false;
         }

@@ -143,6 +143,22 @@ fn policies_that_require_their_own_region_are_the_same_and_can_be_tightened() {
 }
 
 #[test]
+fn a_deny_on_the_key_type_is_copied_unless_it_may_lock_someone_out() {
+    for (action, is_copied) in [
+        ("kms:ScheduleKeyDeletion", true),
+        ("kms:Put*", false),
+        ("kms:Decrypt", false),
+    ] {
+        let mut deny = conditional("StringEquals", "kms:MultiRegionKeyType", json!("PRIMARY"));
+        deny["Effect"] = "Deny".into();
+        deny["Action"] = action.into();
+        let mut replicas = pair(&[&deny], &[]);
+        sync(&mut replicas, 0, DEFAULT);
+        assert_eq!(replicas[1].statements == [deny], is_copied, "{action}");
+    }
+}
+
+#[test]
 fn a_shared_condition_on_the_key_type_is_doubted_only_for_the_actions_of_clients() {
     let of_clients = [
         "*",
