@@ -300,7 +300,7 @@ def test_root_keys_are_replaced_and_sealed(shell):
         assert site.decrypts(ciphertext)
 
     shell.run(f"mkdir {US} && cp {node}/root.key {node}/signing.key {US}")
-    shell.paste_through("region rekey", code=1, typed=US)
+    shell.paste_through("region rekey", code=1)
     shell.run(f"cp {US}/*.key {node}")
     # The node reads its key files once a second.
     shell.paste_until_success("region rekey")

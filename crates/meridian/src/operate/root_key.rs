@@ -114,9 +114,9 @@ pub struct UnlockArgs {
 /// Flags of `root-key rotate`.
 #[derive(Debug, Args)]
 pub struct RotateArgs {
-    /// A copy of the root key file that the Region's nodes have. With operator access, the Region is
-    /// asked which keys are retired. Offline, a file with several keys stays unchanged [default:
-    /// the file of a Region of a local cluster].
+    /// A copy of the root key file that the Region's nodes have. With operator access, the Region
+    /// is asked which keys are retired. Offline, a file with several keys stays unchanged
+    /// [default: the file of a Region of a local cluster].
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
