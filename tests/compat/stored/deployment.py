@@ -74,7 +74,7 @@ class Deployment(abc.ABC):
 
     def client(self, service: str = "kms", region: str = HOME, credentials: dict[str, str] | None = None) -> Any:
         credentials = credentials or self.root()
-        key = (service, region, self.endpoint(region), credentials["aws_access_key_id"])
+        key = (service, region, self.endpoint(region), *credentials.values())
         if key not in self._clients:
             self._clients[key] = self.clock.client(service, self.endpoint(region), region, credentials)
         return self._clients[key]
@@ -205,3 +205,11 @@ class ProductionRegion(Deployment):
     def _settings(self) -> dict[str, Any]:
         return tomllib.loads(self.config.read_text())
 
+
+def raise_feature_level(deployment: Deployment, region: str) -> None:
+    def levels() -> Any:
+        shown = deployment.operator("region", "upgrade", "--in", region)
+        return all(node["knows_level"] for node in shown["nodes"]) and shown
+
+    newest = max(node["knows_level"] for node in wait_until(levels, f"all nodes of {region} report")["nodes"])
+    assert deployment.operator("region", "upgrade", "--in", region, "--confirm", region)["level"] == newest

@@ -52,6 +52,23 @@ def initialize(root: pathlib.Path, binary: pathlib.Path, subnet: str) -> Product
     return site
 
 
+def wait_for_backups(site: ProductionSite) -> None:
+    began = time.monotonic()
+
+    def are_current() -> bool:
+        elapsed_ms, views = (time.monotonic() - began) * 1000, site.views()
+        return all(views[it]["backup"] and views[it]["backup"]["age_ms"] < elapsed_ms for it in site.regions)
+
+    wait_until(are_current, "the backups have every change", every_s=0.5)
+
+
+def take_snapshot(site: ProductionSite, region: str, node: ProductionRegion) -> None:
+    folder = node.config.parent / "data" / "snapshots"
+    earlier = set(folder.glob("*.snap"))
+    site.operator("node", "snapshot", "--in", region)
+    wait_until(lambda: set(folder.glob("*.snap")) - earlier, f"{region} has a new snapshot")
+
+
 class RecoveryHistory:
     """Takes a running deployment through each generation."""
 
@@ -72,7 +89,7 @@ class RecoveryHistory:
         self._undo_identity_change()
         agent.add(self.content)
         for region, node in self.site.nodes.items():
-            self._take_snapshot(region, node)
+            take_snapshot(self.site, region, node)
         self._save_generation(REPLACED_KIT)
         self.site.stop()
         shutil.rmtree(self.root / BACKUPS)
@@ -85,13 +102,7 @@ class RecoveryHistory:
         content.rotate("multi-Region", REPLICA)
         content.finish()
         content.details.setdefault("generations", {})[name] = copy.deepcopy(content.reads + content.uses)
-        began = time.monotonic()
-
-        def are_current() -> bool:
-            elapsed_ms, views = (time.monotonic() - began) * 1000, self.site.views()
-            return all(views[it]["backup"] and views[it]["backup"]["age_ms"] < elapsed_ms for it in self.site.regions)
-
-        wait_until(are_current, "the backups have every change", every_s=0.5)
+        wait_for_backups(self.site)
         shutil.copytree(self.root / BACKUPS, self.root / "offsite" / name)
 
     def _rescue_key(self) -> None:
@@ -169,9 +180,3 @@ class RecoveryHistory:
         site.client(region=REPLICA).update_primary_region(KeyId=key, PrimaryRegion=HOME)
         wait_primary(content.kms, key, HOME)
         wait_state(content.kms, key)
-
-    def _take_snapshot(self, region: str, node: ProductionRegion) -> None:
-        folder = node.config.parent / "data" / "snapshots"
-        earlier = set(folder.glob("*.snap"))
-        self.site.operator("node", "snapshot", "--in", region)
-        wait_until(lambda: set(folder.glob("*.snap")) - earlier, f"{region} has a new snapshot")

@@ -45,6 +45,14 @@ class ProductionSite(Deployment):
         self.start()
         assert json.loads(self.run(*command, "--timeout", "100s").stdout)["status"] == "verified"
 
+    def replace_root_secret(self, secret: str) -> None:
+        """Changes it in the home Region's configuration alone, and restarts the deployment."""
+        self.stop()
+        config = self.nodes[HOME].config
+        config.write_text(config.read_text().replace(self._root["aws_secret_access_key"], secret))
+        self._root = self._root | {"aws_secret_access_key": secret}
+        self.start()
+
     def views(self) -> dict[str, Any]:
         """Returns `region status` by Region."""
         status = self.run("region", "status", *self.operator_flags(), "--json", check=False)
