@@ -19,7 +19,7 @@ import tempfile
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
 from compat.migration import interrupted
-from compat.stored import archive, key_stores, recovery, restrictions, services, watch
+from compat.stored import archive, key_stores, recovery, restrictions, services, theft, watch
 from compat.stored.calls import to_json
 from compat.stored.clock import Clock
 from compat.stored.content import CONTEXT, MESSAGE, Content
@@ -183,6 +183,16 @@ def write_recovery(release: str, root: pathlib.Path) -> Content:
     return content
 
 
+def write_theft(release: str, root: pathlib.Path) -> Content:
+    """Two production Regions and a witness, with an open theft, a replaced root secret and signed backups."""
+    with recovery.initialize(root, releases.binary(release), subnet=f"127.4.{RELEASES.index(release)}") as site:
+        content = Content(site)
+        content.add_identities()
+        content.add_multi_region_keys()
+        theft.add(site, content)
+    return content
+
+
 def add_common(content: Content, release: str) -> None:
     content.add_identities()
     if since("35d5bb8f", release):
@@ -276,6 +286,7 @@ KINDS = {
     "watch": (write_watch, "01c2dc39"),
     "services": (write_services, "01c2dc39"),
     "recovery": (write_recovery, "33660dee"),
+    "theft": (write_theft, "1b2fee98"),
 }
 
 

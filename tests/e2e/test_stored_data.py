@@ -13,7 +13,7 @@ from compat.stored import expiry, fixture, key_stores, restrictions
 from compat.stored.calls import differences
 from compat.stored.clock import Clock
 from compat.stored.content import CONTEXT
-from compat.stored.deployment import HOME, NODE, REMOVED, REPLICA, WITNESS
+from compat.stored.deployment import HOME, NODE, REMOVED, REPLICA, WITNESS, raise_feature_level
 from harness import releases, settings
 from harness.clients import key_state
 from harness.cluster import wait_until
@@ -31,6 +31,7 @@ BACKUP_HEADERS = {
     "35d5bb8f": {"keys": 12, "log_index": 94, "identity_records": 15},
     "01c2dc39": {"keys": 18, "log_index": 131, "identity_records": 18},
     "33660dee": {"keys": 18, "log_index": 152, "identity_records": 19},
+    "1b2fee98": {"keys": 18, "log_index": 140, "identity_records": 19},
 }
 
 
@@ -63,15 +64,6 @@ def assert_nothing_was_set_aside(stored):
     """A node that cannot decode its state or a snapshot sets it aside and uses the log, which would hide the error."""
     names = [str(path.relative_to(stored.directory)) for path in stored.directory.rglob("*")]
     assert not [name for name in names if "broken" in name or "damaged" in name]
-
-
-def raise_feature_level(deployment, region):
-    def levels():
-        shown = deployment.operator("region", "upgrade", "--in", region)
-        return all(node["knows_level"] for node in shown["nodes"]) and shown
-
-    newest = max(node["knows_level"] for node in wait_until(levels, f"all nodes of {region} report")["nodes"])
-    assert deployment.operator("region", "upgrade", "--in", region, "--confirm", region)["level"] == newest
 
 
 def material(kms, key):
@@ -244,13 +236,14 @@ def test_a_manual_backup_restores_whole(production):
 
 
 @pytest.mark.full
-def test_a_backup_is_recovered_with_a_kit_made_from_its_keys(production):
+def test_a_backup_is_recovered_with_a_kit_made_from_its_keys(production, release):
     region, kit = production.deployment(Clock()), production.root / "made.kit"
     region.run("kit", "create", "--from", production.directory, "--output", kit)
     rehearse = ["recover", production.directory / "backups", "--kit", kit, "--rehearse", "--timeout", "60s", "--json"]
     result = json.loads(region.run(*rehearse).stdout)
     assert result["decrypted"] > 1 and result["warnings"] == []
-    assert [lost["authenticity"] for lost in result["plan"]["lost"]] == ["unsigned"]
+    expected = "signed" if release in releases.since("1b2fee98") else "unsigned"
+    assert [lost["authenticity"] for lost in result["plan"]["lost"]] == [expected]
 
 
 def assert_restores_whole(production, region, backups):

@@ -17,6 +17,7 @@ COMMITS = {
     "35d5bb8f": "35d5bb8f689d6336ecbe1ae409bc63cbaf6ca9b6",
     "01c2dc39": "01c2dc3908746388d8eb20b33a8c5eb16d27dd71",
     "33660dee": "33660dee7e7b6f60d0840b7dae372ab5055169bc",
+    "1b2fee98": "1b2fee984936eab330900b65be52646762871ae0",
 }
 LATEST = list(COMMITS)[-1]
 

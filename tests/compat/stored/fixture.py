@@ -51,7 +51,7 @@ class Fixture:
 
     def deployment(self, clock: Clock, directory: pathlib.Path | None = None) -> Any:
         """Returns the current build, not yet started, on the fixture's directory or on one made from it."""
-        if self.kind == "recovery":
+        if self.kind in ("recovery", "theft"):
             return ProductionSite(directory or self.directory, settings.BINARY, clock, self.credentials["root"])
         runner = LocalCluster if self.kind in LOCAL_KINDS else ProductionRegion
         return runner(directory or self.directory, settings.BINARY, clock)

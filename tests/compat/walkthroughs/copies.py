@@ -38,15 +38,16 @@ WALKTHROUGHS = {
     "35d5bb8f": _BEFORE_REGION_FOUND,
     "01c2dc39": _WITH_REGION_FOUND,
     "33660dee": _WITH_REGION_FOUND,
+    "1b2fee98": _WITH_REGION_FOUND,
 }
 # Releases whose commands are all those of an earlier release, which a test checks. Only the earlier one runs.
-SAME_COMMANDS_AS = {"33660dee": "01c2dc39"}
+SAME_COMMANDS_AS = {"33660dee": "01c2dc39", "1b2fee98": "01c2dc39"}
 # The sections that deploy nodes and cannot run, with what they need.
 _NEED_A_SERVICE_MANAGER = {
     "docs/operate/helm.md#Install": "a kubelet",
     "docs/operate/server.md#Run as a service": "systemd or a container engine",
 }
-NOT_RUN = {"01c2dc39": _NEED_A_SERVICE_MANAGER, "33660dee": _NEED_A_SERVICE_MANAGER}
+NOT_RUN = dict.fromkeys(("01c2dc39", "33660dee", "1b2fee98"), _NEED_A_SERVICE_MANAGER)
 DEPLOYMENT_COMMAND = re.compile(r"\b(meridian (init|server)|helm install|systemctl enable)\b")
 
 
