@@ -1,15 +1,17 @@
 """A release's kits and backups recover its deployment, and its orders about the deployment stay in force.
 
-tests/compat/stored/recovery.py describes the fixture. If a test here fails, fix the code, not the fixture.
+tests/compat/stored/recovery.py and theft.py describe the fixtures. If a test here fails, fix the code, not a fixture.
 """
 
 import contextlib
+import json
 import shutil
 
 import pytest
 
-from compat.stored import agent, expiry, fixture, recovery, restrictions
-from compat.stored.deployment import HOME
+from compat.stored import agent, expiry, fixture, recovery, restrictions, theft
+from compat.stored.calls import Call
+from compat.stored.deployment import HOME, raise_feature_level
 from harness import releases
 from harness.clients import key_state
 from harness.cluster import wait_until
@@ -26,6 +28,12 @@ def release(request):
 @pytest.fixture
 def stored(binary, release, tmp_path):
     with fixture.unpack(release, "recovery", tmp_path) as unpacked:
+        yield unpacked
+
+
+@pytest.fixture
+def stolen(binary, release, tmp_path):
+    with fixture.unpack(release, "theft", tmp_path) as unpacked:
         yield unpacked
 
 
@@ -54,6 +62,27 @@ def assert_operator_is_refused(stored, site, name, reason):
 def wait_until_kit_covers(site):
     command = ["kit", "check", *site.operator_flags()]
     wait_until(lambda: site.run(*command, check=False).returncode == 0, "the kit covers every Region", every_s=0.5)
+
+
+def assert_theft_is_open(stolen, site):
+    def facts(exposed):
+        return sorted((it["kind"], it["ids"], it["regions"], it["needs_acknowledgement"]) for it in exposed)
+
+    assert facts(theft.exposed(site)) == facts(stolen.details["exposed"]) != []
+    wait_until(lambda: "stolen secrets still work" in str(site.views()[HOME]["alarms"]), "the theft has its alarm")
+
+
+def assert_only_the_new_root_secret_works(stolen, site):
+    for region in site.regions:
+        for name, error in (("root", None), (theft.STOLEN_ROOT, "InvalidSignatureException")):
+            call = Call(name, "list_keys", {}, "kms", region, stolen.credentials[name])
+            assert call.send(site).get("Error") == error, str(call)
+
+
+def assert_backups_are_trusted(site, *locations):
+    for region in site.regions:
+        verified = site.run("backup", "verify", *locations, "--in", region, "--kit", recovery.KIT, "--json")
+        assert json.loads(verified.stdout)["authenticity"] == "signed", region
 
 
 @pytest.mark.parametrize("generation", [recovery.ORIGINAL, recovery.RECOVERED])
@@ -101,3 +130,45 @@ def test_a_recovered_deployment_opens_whole_and_obeys_its_orders(stored, source)
         site.run(*rescue, recovery.SEALED_KIT, "--kit-passphrase-file", recovery.PASSPHRASE)
     # A node sets aside what it cannot decode, and uses its log instead.
     assert not [*stored.directory.rglob("*broken*"), *stored.directory.rglob("*damaged*")]
+
+
+@pytest.mark.parametrize("release", releases.since("1b2fee98"))
+@pytest.mark.parametrize("source", ["state", *(pytest.param(it, marks=pytest.mark.slow) for it in ("snapshot", "log"))])
+def test_a_theft_a_new_root_secret_and_backup_signatures_hold_before_and_after_the_level_is_raised(stolen, source):
+    site = stolen.deployment(stolen.clock())
+    for node in site.nodes.values():
+        for folder in {"state": [], "snapshot": ["state"], "log": ["state", "snapshots"]}[source]:
+            shutil.rmtree(node.config.parent / "data" / folder)
+    assert_backups_are_trusted(site, theft.OFFSITE)
+    with site:
+        stolen.compare(site)
+        assert_theft_is_open(stolen, site)
+        assert_only_the_new_root_secret_works(stolen, site)
+        for region in site.nodes:
+            raise_feature_level(site, region)
+    with site:
+        stolen.compare(site, without={fixture.USAGE})
+        assert_theft_is_open(stolen, site)
+        assert_only_the_new_root_secret_works(stolen, site)
+        recovery.wait_for_backups(site)
+    # The new backups are trusted by themselves, and continue the history of the release's.
+    assert_backups_are_trusted(site, recovery.BACKUPS)
+    assert_backups_are_trusted(site, theft.OFFSITE, recovery.BACKUPS)
+    assert not [*stolen.directory.rglob("*broken*"), *stolen.directory.rglob("*damaged*")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", releases.since("1b2fee98"))
+def test_a_recovery_keeps_the_theft_open_and_the_old_root_secret_refused(stolen, release):
+    shutil.rmtree(stolen.directory)
+    site = stolen.deployment(stolen.clock())
+    try:
+        # The kit is older than the new secret, so only the backups have that.
+        site.recover(f"127.5.{list(releases.COMMITS).index(release)}", theft.OFFSITE, "--kit", recovery.KIT)
+        assert_only_the_new_root_secret_works(stolen, site)
+        before = {it["kind"]: it["ids"] for it in stolen.details["exposed"]}
+        after = {it["kind"]: it["ids"] for it in theft.exposed(site)}
+        assert after["access-key"] == before["access-key"] != []
+        assert after.keys() <= before.keys()
+    finally:
+        site.stop()
