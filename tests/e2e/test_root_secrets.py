@@ -38,6 +38,16 @@ def test_a_node_that_was_missed_leads_without_bringing_the_old_secret_back(binar
         assert_replaced(site, old, EAST)
         assert "node 1 is retired" in site.fails("status")
 
+        # A node that is added again is new, whatever its number had in its file before.
+        site.run("node", "remove", 2, "--in", EAST)
+        second.kill()
+        shutil.rmtree(second.directory / "data")
+        second.config.write_text(second.config.read_text().replace("a" * 40, "c" * 40))
+        site.start(second, wait=False)
+        site.run("node", "add", 2, "--promote", "--in", EAST)
+        assert_replaced(site, (old[0], "c" * 40), EAST)
+        assert "node 2 is ignored" in site.fails("status")
+
 
 def test_neither_a_promotion_nor_a_failback_takes_the_secret_of_an_unchanged_file(binary, tmp_path):
     with Production(tmp_path, scheduled_backups=False) as site:

@@ -101,6 +101,9 @@ impl Applied {
             }
             EntryPayload::Membership(membership) => {
                 let before = self.member_keys();
+                let members = self.membership.nodes().map(|(node, _)| *node);
+                let staying = members.filter(|node| membership.get_node(node).is_some());
+                self.state.keep_node_secrets_of(&staying.collect());
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
                 let after = self.member_keys();
                 self.state.replace_nodes(&before, &after);

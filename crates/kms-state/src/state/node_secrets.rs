@@ -15,6 +15,15 @@ impl State {
         self.tables.node_secrets.get(&node)
     }
 
+    /// Forgets the files of all other nodes. One that joins under an old number, as after a
+    /// restore, may have a file of any age, which must not pass for an edit.
+    pub fn keep_node_secrets_of(&mut self, staying: &BTreeSet<NodeId>) {
+        let known: BTreeSet<_> = self.tables.node_secrets.keys().copied().collect();
+        for node in known.difference(staying) {
+            self.tables.node_secrets.remove(node);
+        }
+    }
+
     pub(crate) fn record_node_secrets(&mut self, node: NodeId, digests: &BTreeSet<[u8; 32]>) {
         if self.level() >= Level::RETIRED_SECRETS {
             self.tables.node_secrets.put(node, digests.clone());
