@@ -88,6 +88,7 @@ impl ChangeQueues {
         let queue = queues
             .get(&(key, kind))
             .and_then(Weak::upgrade)
+            .filter(|queue| !queue.turn.is_closed())
             .unwrap_or_else(|| {
                 let turn = Arc::new(Semaphore::new(1));
                 Arc::new(Queue {
@@ -112,7 +113,13 @@ impl ChangeQueues {
 
 impl Ticket {
     pub(crate) fn has_turn(&self) -> bool {
-        self.turn.is_some()
+        self.turn.is_some() || self.queue.turn.is_closed()
+    }
+
+    /// Lets all waiting calls continue at once. Without a quorum, each would otherwise hold the
+    /// turn until its own timeout.
+    pub(crate) fn dissolve_queue(&self) {
+        self.queue.turn.close();
     }
 
     /// Waits for the turn. A shared change also waits until no record is outstanding, because other

@@ -15,7 +15,7 @@ use std::{error::Error as StdError, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
-    change_queue::{ChangeKind, ChangeQueues, WaitError},
+    change_queue::{ChangeKind, ChangeQueues, Ticket, WaitError},
     entropy::OsEntropy,
     group::{Committed, Group, ProposeError, key_turns::RegionalChange},
     heavy::{GivenUp, HeavyPool},
@@ -179,7 +179,11 @@ impl Decider {
             if let Some(ticket) = &mut ticket {
                 ticket.wait_for_turn().await.map_err(gave_up)?;
             }
-            let view = view.insert(self.view().await?).clone();
+            let latest = self
+                .view()
+                .await
+                .inspect_err(|_| ticket.iter().for_each(Ticket::dissolve_queue))?;
+            let view = view.insert(latest).clone();
             decision = self.evaluate(call, view, facts).await;
         }
         Err(Error::Internal(

@@ -115,3 +115,14 @@ async fn a_large_joining_member_goes_first_but_blocks_nobody() {
     drop(ticket);
     assert_eq!(next.wait_for_turn().now_or_never(), Some(Ok(())));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_dissolved_queue_frees_its_calls_and_later_ones_wait_in_a_new_one() {
+    let (_world, queues) = with_a_key();
+    let join = |()| queues.join(key_id(1), Local).unwrap();
+    let [first, mut second] = [(); 2].map(join);
+    first.dissolve_queue();
+    assert_eq!(second.wait_for_turn().now_or_never(), Some(Ok(())));
+    let [third, fourth] = [(); 2].map(join);
+    assert!(second.has_turn() && third.has_turn() && !fourth.has_turn());
+}
