@@ -6,6 +6,8 @@ use kms_os::{say, say_err, system::OsEntropy};
 use kms_rootkey::{FileProvider, RootKeyProvider};
 use meridian_local::layout::{Cluster, DataDir};
 use serde_json::json;
+use std::time::Duration;
+use tokio::time::timeout;
 
 use super::{
     RegionArgs, RotateArgs, leader_status,
@@ -16,6 +18,9 @@ use crate::{
     failure::Failure,
     operate::{key_error::KeyError, region::print_change, target::Target},
 };
+
+/// A file with one key can be rotated offline, so a silent Region must not hold that up for long.
+const OPTIONAL_CHECK_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(args: &RotateArgs) -> Result<(), Failure> {
     match &args.file {
@@ -122,7 +127,15 @@ enum FileCheck {
 
 async fn plan_for(file: &FileProvider, args: &RegionArgs) -> Result<FileCheck, Failure> {
     let keys = key_names(file)?;
-    let responses = ask_regions(args).await;
+    let responses = ask_regions(
+        args,
+        if keys.len() == 1 {
+            OPTIONAL_CHECK_LIMIT
+        } else {
+            Duration::MAX
+        },
+    )
+    .await;
     let statuses = || responses.iter().flatten();
     let plan = statuses().find_map(|status| RotationPlan::new(&keys, status));
     let mut retired = statuses().flat_map(|status| &status.retired_root_keys);
@@ -160,8 +173,9 @@ async fn plan_for(file: &FileProvider, args: &RegionArgs) -> Result<FileCheck, F
     })
 }
 
-/// The file does not name its Region, so without `--in` all are asked.
-async fn ask_regions(args: &RegionArgs) -> Vec<Result<NodeStatus, Failure>> {
+/// The file does not name its Region, so without `--in` all are asked. Those that exceed
+/// `limit` are left out.
+async fn ask_regions(args: &RegionArgs, limit: Duration) -> Vec<Result<NodeStatus, Failure>> {
     let access = match args.access.open() {
         Ok(access) => access,
         Err(error) => return vec![Err(error)],
@@ -170,10 +184,8 @@ async fn ask_regions(args: &RegionArgs) -> Vec<Result<NodeStatus, Failure>> {
     if args.region.is_some() || regions.is_empty() {
         regions = vec![args.region.as_ref()];
     }
-    join_all(
-        regions
-            .into_iter()
-            .map(|region| leader_status(&access, region)),
-    )
-    .await
+    let responses = regions
+        .into_iter()
+        .map(|region| timeout(limit, leader_status(&access, region)));
+    join_all(responses).await.into_iter().flatten().collect()
 }

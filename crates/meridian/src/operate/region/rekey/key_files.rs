@@ -30,6 +30,9 @@ use crate::{
 /// The name of the journal, beside `signing.key`.
 const JOURNAL: &str = "rekey-in-progress.json";
 
+const NOT_CHECKED: &str = "WARNING: whether a stolen node had its new keys is not checked. If it may \
+    have, run another rekey with --stolen afterwards.";
+
 type Seed = Zeroizing<[u8; 32]>;
 
 /// The operator's copies; a witness has no root key.
@@ -154,6 +157,9 @@ impl KeyFiles {
         let journal = match earlier {
             Some(journal) if !journal.is_overtaken_by(reason) => {
                 kms_os::say_err!("Continuing the rekey that began at {}.", journal.began_at);
+                if journal.is_routine && reason != RekeyReason::Routine {
+                    kms_os::say_err!("{NOT_CHECKED}");
+                }
                 journal
             }
             overtaken => {
@@ -165,8 +171,7 @@ impl KeyFiles {
                     .is_some_and(|newest| !journal.signing_keys.contains(&name(newest)))
                 {
                     kms_os::say_err!(
-                        "Continuing a rekey that began with other copies of the files. Whether a \
-                         stolen node had its new keys is not checked: if so, run another afterwards."
+                        "Continuing a rekey that began with other copies of the files.\n{NOT_CHECKED}"
                     );
                 }
                 self.journal().write(&journal)?;
