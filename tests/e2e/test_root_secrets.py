@@ -100,3 +100,23 @@ def test_a_recovery_carries_the_retirement_and_the_theft_of_another_history(bina
         assert outcome(site.kms(EAST, stolen).list_keys) == "UnrecognizedClientException"
         site.root_key = set_secret(site, site.of(EAST)[0], "b" * 40)
         assert_replaced(site, stolen, EAST)
+
+
+def test_a_replacement_that_a_promotion_lost_is_named_until_it_is_repeated(binary, tmp_path):
+    with Production(tmp_path, scheduled_backups=False) as site:
+        old, [east], [west] = site.root_key, site.of(EAST), site.of(WEST)
+        item = f"the secret of access key {old[0]}"
+        west.kill()
+        set_secret(site, east, "a" * 40)
+        wait_until(lambda: "has not committed" not in site.alarms(), "the edit is committed")
+        site.back_up(EAST)
+        east.kill()
+        site.start(west)
+        site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
+        assert (EAST, "works_again", item) in findings(site.json(*site.recover_command(EAST), check=False)["plan"])
+
+        site.start(east)
+        wait_until(lambda: item in site.alarms(), "the former home names it")
+        site.root_key = set_secret(site, west, "a" * 40)
+        assert_replaced(site, old, WEST)
+        assert "secret" not in site.alarms()

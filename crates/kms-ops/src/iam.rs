@@ -42,7 +42,8 @@ mod write;
 
 pub use access_secrets::{
     ConfiguredSecret, DAYS_AHEAD, access_key_day, access_key_renewals, access_key_signer,
-    lacks_secret, set_recovery_key, unmoved_access_keys, unrecovered_access_keys,
+    keeps_retired_secret, lacks_secret, set_recovery_key, unmoved_access_keys,
+    unrecovered_access_keys,
 };
 pub use action::Action;
 pub use call::{Answer, IamCall, IamDecision, IamPending, prepare};

@@ -403,7 +403,13 @@ impl Findings {
 
     /// Names the IAM changes of a former home that its successor never received.
     pub(crate) fn add_undone_identities(&mut self, own: &State, newest: &State) {
-        for record in own.identity().changes_missing_in(newest.identity()) {
+        let [own, newest] = [own, newest].map(State::identity);
+        for record in [
+            own.changes_missing_in(newest),
+            own.retirements_missing_in(newest),
+        ]
+        .concat()
+        {
             let detail = "the new identity home never received its last change; repeat it there";
             self.add(FindingKind::WorksAgain, record, detail);
         }

@@ -3,7 +3,7 @@
 
 use kms_ops::iam::{self, ConfiguredSecret, FileSync, SecretStanding};
 use kms_state::{Level, Outcome, State};
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::access_keys::AccessKeys;
 
@@ -65,11 +65,12 @@ impl AccessKeys {
         secrets
     }
 
-    pub(super) fn file_alarms(&self, state: &State) -> Vec<String> {
+    pub(super) fn file_alarms(&self, state: &State) -> BTreeSet<String> {
         let node = self.group.node();
         let alarm = |secret: &ConfiguredSecret<'_>| {
             let id = secret.id;
             Some(match self.standing(state, secret) {
+                SecretStanding::Revived => revived_alarm(id),
                 SecretStanding::Retired => format!(
                     "the identity home has another secret for access key {id}. The one in the \
                      configuration of node {node} is retired and refused: remove it, and restart \
@@ -90,6 +91,18 @@ impl AccessKeys {
                 }
             })
         };
-        self.configured.secrets().iter().filter_map(alarm).collect()
+        let ids = self.configured.ids();
+        let revived =
+            ids.filter(|id| self.with_env(|env| iam::keeps_retired_secret(state, env, id)));
+        let mut alarms: BTreeSet<_> = revived.map(|id| revived_alarm(id)).collect();
+        alarms.extend(self.configured.secrets().iter().filter_map(alarm));
+        alarms
     }
+}
+
+fn revived_alarm(id: &str) -> String {
+    format!(
+        "a retired secret of access key {id} works again, because an identity home of an earlier \
+         release had it in its file: upgrade the home, and set a new secret there"
+    )
 }

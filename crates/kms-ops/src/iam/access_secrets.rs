@@ -346,6 +346,18 @@ fn kept(env: &Env<'_>, sealed: &AccessKeySecret) -> Option<Zeroizing<String>> {
     domain.open_access_secret(&sealed.id, &sealed.kept)
 }
 
+/// Returns `true` if this Region keeps the secret of an access key, and that is a retired one.
+pub fn keeps_retired_secret(view: &State, env: &Env<'_>, id: &str) -> bool {
+    let secret = view
+        .identity()
+        .access_key_secret(id)
+        .and_then(|sealed| kept(env, sealed));
+    secret.is_some_and(|secret| {
+        view.identity()
+            .is_retired_secret(id, &SigningSecret::whole(secret))
+    })
+}
+
 /// Returns `true` if the access key exists, and this Region cannot read its secret.
 pub fn lacks_secret(view: &State, env: &Env<'_>, id: &str) -> bool {
     let sealed = view.identity().access_key_secret(id);

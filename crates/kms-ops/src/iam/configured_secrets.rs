@@ -25,13 +25,15 @@ pub enum SecretStanding {
     Superseded,
     /// It was replaced.
     Retired,
+    /// It was replaced, and a home of an earlier release has stored it again.
+    Revived,
 }
 
 impl SecretStanding {
     /// Returns `true` if the node verifies requests with the configured secret.
     pub fn is_accepted(self, level: Level) -> bool {
         match self {
-            Self::Current | Self::Seed | Self::Edited | Self::NotComparable => true,
+            Self::Current | Self::Seed | Self::Edited | Self::NotComparable | Self::Revived => true,
             Self::Superseded => level < Level::UNDONE_IDENTITIES,
             Self::Retired => false,
         }
@@ -58,8 +60,10 @@ impl ConfiguredSecret<'_> {
             .node_secrets(node)
             .is_some_and(|known| !known.contains(&self.digest()));
         let is_home = view.is_identity_home();
+        let is_retired = view.identity().is_retired_secret(self.id, &own);
         match is_same {
-            _ if view.identity().is_retired_secret(self.id, &own) => SecretStanding::Retired,
+            Some(true) if is_retired => SecretStanding::Revived,
+            _ if is_retired => SecretStanding::Retired,
             Some(true) => SecretStanding::Current,
             _ if is_home && view.level() < Level::RETIRED_SECRETS => SecretStanding::Seed,
             _ if is_home && is_edited => SecretStanding::Edited,

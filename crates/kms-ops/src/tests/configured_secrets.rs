@@ -101,3 +101,23 @@ fn another_region_follows_the_home_whatever_its_files_have() {
         assert!(works(&mut other, 1, in_file, "b"));
     }
 }
+
+#[test]
+fn a_secret_that_an_earlier_release_has_stored_again_is_recognized() {
+    let mut home = Fixture::new();
+    for secret in ["a", "b"] {
+        start(&mut home, 1, secret);
+    }
+    let (mut env, state) = home.env();
+    assert!(!iam::keeps_retired_secret(state, &env, ID));
+    let old_file = [ConfiguredSecret {
+        id: ID,
+        secret: "a",
+    }];
+    for renewal in iam::access_key_renewals(state, &mut env, 1, &old_file, None, 1) {
+        home.apply(&renewal);
+    }
+    assert_eq!(standing(&mut home, 1, "a"), SecretStanding::Revived);
+    let (env, state) = home.env();
+    assert!(iam::keeps_retired_secret(state, &env, ID));
+}

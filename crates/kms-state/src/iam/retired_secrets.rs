@@ -59,6 +59,20 @@ impl Identity {
             .any(|retired| retired.matches(secret))
     }
 
+    /// Returns the records that retire a secret here, and not in `other`.
+    pub fn retirements_missing_in(&self, other: &Self) -> Vec<IdentityKey> {
+        let records = self.from(&IdentityKey::OidcProvider(AccountId::SYSTEM, String::new()));
+        let is_missing = |id: &str| {
+            let theirs = other.retired_secrets(id);
+            self.retired_secrets(id)
+                .iter()
+                .any(|secret| !theirs.contains(secret))
+        };
+        let keys = records.map(IdentityRecord::key);
+        keys.filter(|key| key.of_retired_secrets().is_some_and(is_missing))
+            .collect()
+    }
+
     /// Returns the record that retires one more secret.
     pub fn retiring(&self, id: &str, secret: SecretFingerprint) -> IdentityRecord {
         let mut retired = self.retired_secrets(id);

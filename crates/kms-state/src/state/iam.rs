@@ -19,7 +19,7 @@ impl State {
     pub fn undone_identities(&self) -> impl Iterator<Item = &IdentityKey> {
         let rows = self.tables.undone_identities.values().flatten();
         rows.filter_map(|(key, changed)| {
-            (self.identity().stored(key)?.changed == *changed).then_some(key)
+            (last_change(self.identity(), key)? == *changed).then_some(key)
         })
     }
 
@@ -115,8 +115,11 @@ impl State {
         let now = self.identity();
         undone.retain(|key| now.stored(key) == before.stored(key));
         undone.extend(before.changes_missing_in(now));
+        if self.level() >= crate::Level::RETIRED_SECRETS {
+            undone.extend(before.retirements_missing_in(now));
+        }
         if self.level() >= crate::Level::UNDONE_IDENTITIES && !undone.is_empty() {
-            let row = |key| Some((IdentityKey::clone(key), now.stored(key)?.changed));
+            let row = |key| Some((IdentityKey::clone(key), last_change(now, key)?));
             let rows = undone.iter().filter_map(row).collect();
             self.tables.undone_identities.put((), rows);
         }
@@ -129,4 +132,10 @@ impl State {
         self.forget_access_keys(&gone);
         Ok(())
     }
+}
+
+/// An absent record allows nothing, unless it is the one that retires secrets.
+fn last_change(identity: &Identity, key: &IdentityKey) -> Option<u64> {
+    let stored = identity.stored(key).map(|stored| stored.changed);
+    stored.or(key.of_retired_secrets().map(|_| 0))
 }
