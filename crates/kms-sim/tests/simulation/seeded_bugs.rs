@@ -203,9 +203,9 @@ bugs! {
     forget_earlier_leases: "ForgetEarlierLeases", 24, LONG_LEASES;
     no_drift_margin: "NoDriftMargin", 17, LONG_LEASES;
     holder_ignores_entries: "HolderIgnoresEntries", 1, LONG_LEASES;
-    lease_by_stopped_clock: "LeaseByStoppedClock", 28, PAUSED_HOLDERS;
+    lease_by_stopped_clock: "LeaseByStoppedClock", 44, PAUSED_HOLDERS;
     lease_by_calendar: "LeaseByCalendar", 18, JUMPING_HOLDERS;
-    lease_from_answer: "LeaseFromAnswer", 31, LATE_LEASES;
+    lease_from_answer: "LeaseFromAnswer", 53, LATE_LEASES;
     retry_as_new: "RetryAsNew", 13, CROWDED;
     fastest_clock: "FastestClock", 4, CROWDED;
     activate_without_barrier: "ActivateWithoutBarrier", 1, CONTEST;
