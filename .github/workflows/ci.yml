@@ -4,10 +4,15 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+    inputs:
+      complete:
+        description: Run all four parts, instead of the one that the commit chooses.
+        type: boolean
+        default: false
 permissions:
   contents: read
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 jobs:
   test:
@@ -26,7 +31,10 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: .ci/run
+      - if: ${{ !inputs.complete }}
+        run: .ci/run
+      - if: ${{ inputs.complete }}
+        run: tests/run --ci --seed "$GITHUB_RUN_NUMBER"
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

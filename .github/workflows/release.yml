@@ -7,6 +7,8 @@ permissions:
 jobs:
   ci:
     uses: ./.github/workflows/ci.yml
+    with:
+      complete: true
 
   dependencies:
     uses: ./.github/workflows/dependencies.yml

@@ -4,7 +4,7 @@ import collections
 import json
 import os
 
-from ci import dependency_cache
+from ci import dependency_cache, rotation
 from ci.runner import StepResult
 from ci.steps import LOGS, Level
 
@@ -28,6 +28,17 @@ def installation_notice(level: Level) -> str:
     else:
         items.append("no system packages")
     return "\n   * ".join(["-- As its steps need them, this run installs:", *items])
+
+
+def scope(part: str | None) -> str:
+    if part is None:
+        return ""
+    chosen = "only the gate" if part == rotation.GATE else f"the gate and part {part} of {len(rotation.PARTS)}"
+    return f"-- {chosen}; `./tests/run --ci` runs all parts\n"
+
+
+def node_starts(records: str) -> int:
+    return sum(json.loads(record)["node_starts"] for record in records.splitlines())
 
 
 def costs_per_file(records: str) -> str:

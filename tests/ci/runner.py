@@ -16,9 +16,9 @@ import time
 import xml.etree.ElementTree
 
 from ci import skips
+from ci.rotation import PYTEST_SELECTED_NOTHING
 from ci.steps import LOGS, REAPER, ROOT, WORKERS, Step
 
-PYTEST_SELECTED_NOTHING = 5
 # How long an interrupted pytest may take to stop its clusters.
 SHUTDOWN_S = 120
 MAX_MESSAGE = 300

@@ -7,6 +7,7 @@ import pathlib
 import sys
 from collections.abc import Callable
 
+from ci import rotation
 from harness import javascript
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -43,6 +44,8 @@ class Step:
     profile: str = "debug"
     # Steps that must have ended first, if they are selected, whatever their result.
     waits_for: tuple[str, ...] = ()
+    # Whether `--part` selects among its tests. Any other step runs whole, or not at all.
+    is_divided: bool = False
 
     def after(self, *names: str) -> "Step":
         return dataclasses.replace(self, waits_for=names)
@@ -88,6 +91,7 @@ def suite(name: str, level: Level, *words: str) -> Step:
         # These tests may run long, and dumping the stacks of busy threads can crash Python.
         options.append("--override-ini=faulthandler_timeout=7200")
     step = pytest(name, name.split("-")[0], *options, *words).at(level)
+    step.is_divided = level == Level.SLOW
     step.environment["MERIDIAN_TEST_BASIC" if level == Level.DEFAULT else f"MERIDIAN_TEST_{level.name}"] = "1"
     return step
 
@@ -97,6 +101,7 @@ def shipped(name: str, *files: str, level: Level = Level.SLOW) -> Step:
     markers = "" if level == Level.FULL else "not full"
     step = suite(name, level, *files, "-m", markers).at(level | Level.FULL)
     step.needs = ("build-quick", "python")
+    step.is_divided = False
     step.environment["MERIDIAN_BINARY"] = str(ROOT / "target" / "quick" / "meridian")
     return step
 
@@ -233,6 +238,16 @@ def select(level: Level, only: list[str] | None) -> list[list[Step]]:
     while more := {need for name in names for need in STEPS[name].needs} - names:
         names |= more
     return [[step for step in lane if step.name in names] for lane in LANES]
+
+
+def gate_and_part(lanes: list[list[Step]], part: str) -> list[list[Step]]:
+    """Leaves out the steps and tests of the other rotating parts."""
+
+    def narrowed(step: Step) -> Step:
+        options = ["-p", "ci.rotation", f"--part={part}"] if step.is_divided else []
+        return dataclasses.replace(step, command=step.command + options)
+
+    return [[narrowed(step) for step in lane if rotation.PLACED.get(step.name, part) == part] for lane in lanes]
 
 
 def listing(lanes: list[list[Step]]) -> str:

@@ -30,7 +30,7 @@ def test_the_first_screen_has_one_command_to_run_and_one_to_test():
     run, test = blocks("sh", "\n".join(README.splitlines()[:30]))[:2]
     assert run == "cargo run --locked --profile quick -p meridian -- drill region-loss\n"
     assert test == "./tests/run\n"
-    assert (settings.ROOT / ".ci" / "run").read_text().endswith("\n./tests/run --ci\n")
+    assert (settings.ROOT / ".ci" / "run").read_text().endswith('\n./tests/run --ci --part "$part" "$@"\n')
 
 
 @pytest.mark.slow

@@ -1,5 +1,6 @@
 """`tests/run` leaves no test out, and reports what it has run, skipped and spent."""
 
+import collections
 import graphlib
 import json
 import os
@@ -10,7 +11,7 @@ import sys
 
 import pytest
 
-from ci import report, steps
+from ci import report, rotation, steps
 from ci.runner import Runner
 from ci.steps import ROOT, Level, Step
 from harness import debian, javascript
@@ -162,7 +163,11 @@ def test_ci_and_plain_cargo_test_run_every_rust_test():
 
 
 def collected(*levels):
-    suites = [command for command in commands(*levels) if "--durations=20" in command]
+    return collected_by(commands(*levels))
+
+
+def collected_by(step_commands):
+    suites = [command for command in step_commands if "--durations=20" in command]
     dropped = ("--junitxml", *steps.WORKERS)
     return collect(*([word for word in suite if not word.startswith(dropped)] for suite in suites))
 
@@ -199,6 +204,39 @@ def test_ci_runs_every_python_test_that_is_not_marked_full():
     assert in_ci == collect([*EVERYTHING, "-m", "not full"])
     assert "tests/e2e/test_package.py::test_the_wheel_brings_the_program_and_a_green_test" in in_ci
     assert "tests/e2e/test_drill.py::test_region_that_went_back_is_found_out" in in_ci
+
+
+@pytest.mark.slow
+def test_the_gate_and_the_four_parts_are_exactly_the_complete_suite():
+    def content(lanes):
+        chosen = [step for lane in lanes for step in lane]
+        assert {need for step in chosen for need in step.needs} <= {step.name for step in chosen}
+        whole = {(step.name, *step.command) for step in chosen if not step.is_divided}
+        return whole | collected_by(step.command for step in chosen if step.is_divided)
+
+    lanes = steps.select(Level.CI, None)
+    complete = content(lanes)
+    gate, *landings = (content(steps.gate_and_part(lanes, part)) for part in (rotation.GATE, *rotation.PARTS))
+    assert len(landings) == 4 and all(gate < landing for landing in landings)
+    runs = collections.Counter([*gate, *(test for landing in landings for test in landing - gate)])
+    assert runs == dict.fromkeys(complete, 1)
+
+    # A renamed test must not leave the gate unnoticed.
+    tests = [test for test in complete if isinstance(test, str)]
+    for pattern in [*rotation.GATE_PATTERNS, *rotation.PLACED.keys() - steps.STEPS.keys()]:
+        assert any(rotation.matches(test, pattern) for test in tests), f"no test matches {pattern}"
+
+
+def test_the_gate_has_the_readmes_commands_the_lints_and_the_simulation():
+    gate = [step for lane in steps.gate_and_part(steps.select(Level.CI, None), rotation.GATE) for step in lane]
+    named = ["shipped-drill", "fmt", "tidy", "clippy", "lint", "sim"]
+    for lane in steps.select(Level.DEFAULT, None) + steps.select(Level.CI, named):
+        assert all(step in gate for step in lane)
+
+
+def test_new_files_spread_over_the_parts_without_being_listed():
+    parts = collections.Counter(rotation.part_of(f"tests/e2e/test_new_{n}.py::test") for n in range(400))
+    assert parts.keys() == set(rotation.PARTS) and min(parts.values()) > 75
 
 
 @pytest.mark.slow

@@ -30,6 +30,14 @@ def test_workflows_only_call_scripts_of_this_repository():
     assert not set("".join(commands)) & set("\n;&|")
 
 
+@pytest.mark.parametrize("name", ["nightly", "release"])
+def test_the_workflow_runs_the_complete_suite(name):
+    job = yaml.safe_load((ROOT / f".github/workflows/{name}.yml").read_text())["jobs"]["ci"]
+    called = yaml.safe_load((ROOT / job["uses"]).read_text())["jobs"]["test"]["steps"]
+    [command] = [step["run"] for step in called if step.get("if") == "${{ inputs.complete }}"]
+    assert job["with"] == {"complete": True} and command.startswith("tests/run --ci") and "--part" not in command
+
+
 def test_the_scheduled_parts_cover_every_step_of_a_full_run():
     parts = json.loads(run("tests/ci/full-parts").stdout.removeprefix("parts="))
     assert parts and steps.select(steps.Level.FULL, parts) == steps.select(steps.Level.FULL, None)
