@@ -18,6 +18,9 @@ use tokio::{
 /// A refused node may never propose again, as when its request is now denied.
 const MAX_TURN: Duration = Duration::from_millis(500);
 
+/// A node, and whether its change makes others stale.
+type Contender = (NodeId, bool);
+
 /// A caller's change of this Region's copy of a key.
 #[derive(Clone, Copy)]
 pub(crate) struct RegionalChange {
@@ -28,6 +31,11 @@ pub(crate) struct RegionalChange {
 }
 
 impl RegionalChange {
+    /// A grant that commits must not use up the turn of the same node's DisableKey.
+    fn contender(self) -> Contender {
+        (self.node, self.is_conflicting)
+    }
+
     pub(crate) fn of(proposal: &Proposal) -> Option<Self> {
         let Origin::Caller { node, .. } = proposal.origin else {
             return None;
@@ -72,8 +80,9 @@ impl KeyTurns {
             self.0.send_if_modified(|queues| {
                 queues.retain(|_, queue| queue.drop_expired());
                 if let Some(queue) = queues.get_mut(&change.key) {
-                    queue.join(change.node);
-                    blocked_until = (!queue.has_turn(change.node)).then_some(queue.turn_ends);
+                    queue.join(change.contender());
+                    blocked_until =
+                        (!queue.has_turn(change.contender())).then_some(queue.turn_ends);
                 }
                 false
             });
@@ -91,7 +100,7 @@ impl KeyTurns {
             queues
                 .entry(change.key)
                 .or_insert_with(NodeQueue::new)
-                .join(change.node);
+                .join(change.contender());
         });
     }
 
@@ -100,7 +109,7 @@ impl KeyTurns {
         self.0.send_if_modified(|queues| {
             let queue = queues
                 .get_mut(&change.key)
-                .filter(|queue| queue.has_turn(change.node));
+                .filter(|queue| queue.has_turn(change.contender()));
             queue.map(|queue| queue.advance(Instant::now())).is_some()
         });
     }
@@ -108,7 +117,7 @@ impl KeyTurns {
 
 struct NodeQueue {
     /// The first has the turn.
-    nodes: VecDeque<NodeId>,
+    nodes: VecDeque<Contender>,
     turn_ends: Instant,
 }
 
@@ -120,11 +129,11 @@ impl NodeQueue {
         }
     }
 
-    fn has_turn(&self, node: NodeId) -> bool {
+    fn has_turn(&self, node: Contender) -> bool {
         self.nodes.front() == Some(&node)
     }
 
-    fn join(&mut self, node: NodeId) {
+    fn join(&mut self, node: Contender) {
         if !self.nodes.contains(&node) {
             self.nodes.push_back(node);
         }
@@ -197,6 +206,7 @@ mod tests {
         for free in [grant, change(2, 1), change(1, 2)] {
             assert!(turns.wait(free).now_or_never().is_some());
         }
+        turns.finish(RegionalChange { node: 2, ..grant });
         let began = Instant::now();
         turns.wait(change(1, 1)).await;
         assert_eq!(began.elapsed(), MAX_TURN);
