@@ -193,14 +193,17 @@ impl KeyFiles {
 
     /// Has the Region open with the newest key of the file, and know that this node has it.
     async fn enroll(&self) -> Result<(), String> {
-        let state = self.group.applied().state.clone();
         let Some(keys) = self.keyring.root_keys() else {
             return Ok(());
         };
         let newest = keys.newest();
-        if is_known(&state, self.group.node(), newest) {
+        if is_known(&self.group.applied().state, self.group.node(), newest) {
             return Ok(());
         }
+        // In a state from before its retirement, a retired key could vouch for a new one.
+        let Ok(state) = self.group.read_view().await.map(|view| view.state) else {
+            return Ok(());
+        };
         if !is_related(&state, &keys) {
             return Err(alarm(&state, &self.keyring).unwrap_or_default());
         }

@@ -68,7 +68,7 @@ async fn prepare(file: &FileProvider, args: &RegionArgs) -> Result<(), Failure> 
             say_err!(
                 "warning: no key was added, because `{path}` has several. Whether their rotation \
                  is finished was not checked: {why}.\nIf you have copied the file from a node, \
-                 repeat this command with access to its Region, such as --operator DIR."
+                 repeat this command once it can reach that Region, through --operator or --admin."
             );
             ("not checked", Vec::new())
         }
