@@ -162,42 +162,59 @@ impl RegionArgs {
         let why = "Waiting for the node to catch up; a million keys take half a minute or more.";
         let reply = patiently(self.command(add), why).await?;
         let node = request.node;
-        if self.readmit(node).await? == Some(Level::SIGNED_BACKUPS) {
+        // The members have changed, so the command must not report a failure.
+        self.readmit(node).await.unwrap_or_else(warn_of_readmission);
+        Ok(reply)
+    }
+
+    async fn readmit(&self, node: NodeId) -> Result<(), Failure> {
+        let sign = async |leader: &mut AdminClient| readmission::sign(leader, node).await;
+        let level = self
+            .access
+            .open()?
+            .command(self.region.as_ref(), sign)
+            .await;
+        let level = level.map_err(|error| {
+            Failure::Description(format!(
+                "cannot store the readmission of node {node}: {}. Its backups may be taken for a \
+                 removed node's until `meridian node promote {node}` succeeds",
+                kms_os::error::explain(&error)
+            ))
+        })?;
+        if level == Level::SIGNED_BACKUPS {
             kms_os::say_err!(
                 "note: if node {node} was a member before, its backups may be taken for a removed \
                  node's. Run `meridian region upgrade`, and then `meridian node promote {node}`"
             );
         }
-        Ok(reply)
-    }
-
-    /// Returns the Region's feature level, or `None` after a warning.
-    async fn readmit(&self, node: NodeId) -> Result<Option<Level>, Failure> {
-        let sign = async |leader: &mut AdminClient| readmission::sign(leader, node).await;
-        let signed = self
-            .access
-            .open()?
-            .command(self.region.as_ref(), sign)
-            .await;
-        // The members have changed, so the command must not report a failure.
-        if let Err(error) = &signed {
-            kms_os::say_err!(
-                "warning: cannot store the readmission of node {node}: {}. Its backups may be \
-                 taken for a removed node's until you run `meridian node promote {node}`",
-                kms_os::error::explain(error)
-            );
-        }
-        Ok(signed.ok())
+        Ok(())
     }
 
     async fn promote(&self, node: NodeId) -> Result<messages::ChangeReply, Failure> {
         let request = messages::NodeRequest { node };
         let promote = async |leader: &mut AdminClient| leader.promote_node(request).await;
-        let reply = self.command(promote).await?;
-        // `node add` may have been interrupted, or have run below level 8.
-        self.readmit(node).await?;
+        self.command(promote).await
+    }
+
+    /// `node add` may have been interrupted, or have run below level 8.
+    async fn promote_and_readmit(&self, node: NodeId) -> Result<messages::ChangeReply, Failure> {
+        let mut leader = self.access.open()?.leader(self.region.as_ref()).await?;
+        let before = leader.status(messages::StatusRequest::default()).await?;
+        let was_voter = before.members.iter().any(|it| it.node == node && it.voter);
+        let reply = self.promote(node).await?;
+        match self.readmit(node).await {
+            // The readmission was all that there was to do.
+            Err(error) if was_voter && Level::from(before.level) >= Level::READMISSIONS => {
+                return Err(error);
+            }
+            readmitted => readmitted.unwrap_or_else(warn_of_readmission),
+        }
         Ok(reply)
     }
+}
+
+fn warn_of_readmission(error: Failure) {
+    kms_os::say_err!("warning: {}", error.explain());
 }
 
 /// Runs the command.
@@ -206,7 +223,9 @@ pub async fn run(command: &NodeCommand) -> Result<(), Failure> {
         NodeCommand::Prepare(args) => return prepare::run(args).await,
         NodeCommand::Add(args) => (&args.region, args.region.announced(add(args)).await?),
         NodeCommand::Replace(args) => (&args.region, replace(args).await?),
-        NodeCommand::Promote(NodeArgs { node, region }) => (region, region.promote(*node).await?),
+        NodeCommand::Promote(NodeArgs { node, region }) => {
+            (region, region.promote_and_readmit(*node).await?)
+        }
         NodeCommand::Remove(args) => (&args.region, args.region.announced(remove(args)).await?),
         NodeCommand::TransferLeader(TransferArgs { node, region }) => {
             let request = messages::TransferLeaderRequest { node: *node };
