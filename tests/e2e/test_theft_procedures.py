@@ -135,6 +135,9 @@ def test_a_theft_is_recorded_by_a_run_that_continues_after_the_signing_key_has_c
         switch = {"new_signing_key": view["signing_key"], "old_domain_key": view["domain_keys"][-1]["version"]}
         journal.write_text(json.dumps(unfinished | {"switch": switch}))
         site.run(*command, "--stolen")
+        # The routine rekey's keys were on the nodes before the theft was reported.
+        assert exposed(site) == {"issuer", "credential", "sessions", "signing-key", "root-key"}
+        rekey(site, EAST)
         assert exposed(site) == {"issuer", "credential", "sessions"}
 
 

@@ -171,7 +171,17 @@ async fn replace_keys(
         done.push(access.command(region, add).await?.summary);
         drop_retired_keys(access, region, file, keep).await?;
     }
-    verify(&status, &leader_status(access, region).await?, &next)?;
+    let after = leader_status(access, region).await?;
+    verify(&status, &after, &next)?;
+    if next.predate_theft {
+        kms_os::say_err!(
+            "warning: this rekey began before the theft was reported, so its keys stay listed as \
+             exposed. Run another, or acknowledge them if no stolen node had them."
+        );
+        Theft::of_node(&args.region, &after)
+            .report_except(access, &[])
+            .await;
+    }
     files.finish()?;
     Ok(theft.remaining(access, args.stolen).await)
 }

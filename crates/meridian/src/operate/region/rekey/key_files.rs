@@ -45,6 +45,8 @@ pub(super) struct KeyFiles {
 pub(super) struct NewKeys {
     pub(super) root_key: Option<RecipientId>,
     pub(super) signing_key: String,
+    /// They were made before the theft was reported, and may have been on the stolen node.
+    pub(super) predate_theft: bool,
 }
 
 /// Decides whether the keys of an unfinished rekey count as new. If they were on the nodes before
@@ -57,7 +59,7 @@ pub(super) enum RekeyReason {
 }
 
 /// The public names of the keys that a thief may have.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Journal {
     began_at: String,
     root_keys: Vec<String>,
@@ -65,12 +67,11 @@ struct Journal {
     /// Set once this run may have made the Region use the new signing key.
     switch: Option<KeySwitch>,
     /// Whether it began without `--stolen`. Journals of 0.3.0 do not say.
-    #[serde(default)]
-    is_routine: bool,
+    is_routine: Option<bool>,
 }
 
 /// How the Region looks between a rekey's first change and its last.
-#[derive(PartialEq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct KeySwitch {
     new_signing_key: String,
     old_domain_key: Option<u32>,
@@ -107,7 +108,7 @@ impl Journal {
         }
         signing_keys.push(region.known_signing_key.clone());
         Self {
-            is_routine: reason == RekeyReason::Routine,
+            is_routine: Some(reason == RekeyReason::Routine),
             began_at: now().to_rfc3339(),
             root_keys,
             signing_keys,
@@ -115,8 +116,30 @@ impl Journal {
         }
     }
 
+    fn predates_theft(&self, reason: RekeyReason) -> bool {
+        // A run of 0.3.0 with `--stolen` has reported the theft.
+        let is_routine = self.is_routine.unwrap_or(reason == RekeyReason::NewTheft);
+        is_routine && reason != RekeyReason::Routine
+    }
+
+    /// Once the Region may be changing to the new signing key, dropping it could shut the Region
+    /// out. Journals of 0.3.0 do not record that.
     fn is_overtaken_by(&self, reason: RekeyReason) -> bool {
-        self.is_routine && reason != RekeyReason::Routine && self.switch.is_none()
+        self.predates_theft(reason) && self.is_routine.is_some() && self.switch.is_none()
+    }
+
+    /// Recognizes a rekey of 0.3.0 that was interrupted between the signing key and the root key.
+    fn has_switched_unrecorded(
+        &self,
+        region: &NodeStatus,
+        newest_signing_key: Option<&String>,
+    ) -> bool {
+        self.is_routine.is_none()
+            && newest_signing_key == Some(&region.known_signing_key)
+            && region
+                .root_keys
+                .iter()
+                .any(|key| self.root_keys.contains(key))
     }
 
     /// Returns `false` if another run has since replaced the keys, as from a copy of the files.
@@ -150,16 +173,13 @@ impl KeyFiles {
             )?;
             root_keys.extend(key_names(file)?.iter().map(ToString::to_string));
         }
-        let earlier = self
-            .journal()
-            .read::<Journal>()?
-            .filter(|journal| journal.is_current(status));
+        let newest = seeds.first().map(name);
+        let earlier = self.journal().read::<Journal>()?.filter(|journal| {
+            journal.is_current(status) || journal.has_switched_unrecorded(status, newest.as_ref())
+        });
         let journal = match earlier {
             Some(journal) if !journal.is_overtaken_by(reason) => {
                 kms_os::say_err!("Continuing the rekey that began at {}.", journal.began_at);
-                if journal.is_routine && reason != RekeyReason::Routine {
-                    kms_os::say_err!("{NOT_CHECKED}");
-                }
                 journal
             }
             overtaken => {
@@ -178,6 +198,17 @@ impl KeyFiles {
                 journal
             }
         };
+        let predate_theft = journal.predates_theft(reason);
+        if predate_theft && journal.is_routine.is_none() {
+            // The next run finds the theft reported, and must still know that it came later.
+            let switch = journal.switch.clone();
+            let switch = switch.or_else(|| Some(KeySwitch::new(newest.as_ref()?, status)));
+            self.journal().write(&Journal {
+                is_routine: Some(true),
+                switch,
+                ..journal.clone()
+            })?;
+        }
         let root_key = self.root_key.as_ref().map(|file| {
             let newest = file.root_keys()?.newest().recipient();
             match journal.root_keys.contains(&newest.to_string()) {
@@ -193,6 +224,7 @@ impl KeyFiles {
         Ok(NewKeys {
             root_key,
             signing_key,
+            predate_theft,
         })
     }
 
@@ -274,6 +306,19 @@ mod tests {
             known_signing_key: signing_key.into(),
             ..NodeStatus::default()
         }
+    }
+
+    #[test]
+    fn a_journal_of_0_3_0_is_resumed_and_its_keys_are_not_trusted_after_a_new_theft() {
+        let text = r#"{"began_at": "", "root_keys": ["a"], "signing_keys": ["s"]}"#;
+        let journal: Journal = serde_json::from_str(text).unwrap();
+        let newest = "t".to_owned();
+        assert!(journal.has_switched_unrecorded(&region("ab", "t"), Some(&newest)));
+        assert!(!journal.has_switched_unrecorded(&region("b", "t"), Some(&newest)));
+        assert!(!journal.has_switched_unrecorded(&region("ac", "u"), Some(&newest)));
+        assert!(journal.predates_theft(RekeyReason::NewTheft));
+        assert!(!journal.predates_theft(RekeyReason::ReportedTheft));
+        assert!(!journal.is_overtaken_by(RekeyReason::NewTheft));
     }
 
     #[test]
