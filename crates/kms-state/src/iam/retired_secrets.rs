@@ -62,12 +62,8 @@ impl Identity {
     /// Returns the records that retire a secret here, and not in `other`.
     pub fn retirements_missing_in(&self, other: &Self) -> Vec<IdentityKey> {
         let records = self.from(&IdentityKey::OidcProvider(AccountId::SYSTEM, String::new()));
-        let is_missing = |id: &str| {
-            let theirs = other.retired_secrets(id);
-            self.retired_secrets(id)
-                .iter()
-                .any(|secret| !theirs.contains(secret))
-        };
+        let is_missing =
+            |id: &str| is_retirement_missing(&self.retired_secrets(id), &other.retired_secrets(id));
         let keys = records.map(IdentityRecord::key);
         keys.filter(|key| key.of_retired_secrets().is_some_and(is_missing))
             .collect()
@@ -90,5 +86,38 @@ impl Identity {
             created_at: Timestamp::default(),
             tags: [].into(),
         })
+    }
+}
+
+/// Fingerprints of one secret differ by Region and day. But the first replacement in each of two
+/// histories retires the same secret: the one that was in force when they forked.
+fn is_retirement_missing(own: &[SecretFingerprint], theirs: &[SecretFingerprint]) -> bool {
+    let lost = own.iter().filter(|it| !theirs.contains(it)).count();
+    let is_repeated = theirs.iter().any(|it| !own.contains(it));
+    lost > usize::from(is_repeated)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replacement_that_the_new_home_has_repeated_is_not_missing() {
+        let list =
+            |names: &str| Vec::from_iter(names.chars().map(|it| SecretFingerprint(it.into())));
+        for (own, theirs, is_missing) in [
+            ("a", "a", false),
+            ("a", "ab", false),
+            ("ab", "a", true),
+            ("ab", "aB", false),
+            ("abc", "aB", true),
+            ("abc", "aBD", true),
+        ] {
+            assert_eq!(
+                is_retirement_missing(&list(own), &list(theirs)),
+                is_missing,
+                "{own} {theirs}"
+            );
+        }
     }
 }
