@@ -162,6 +162,8 @@ pub struct IdentityView {
     pub sequence: u64,
     /// How many changes of the home are known to be missing; only a leader knows.
     pub lag: Option<u64>,
+    /// How many changes a promotion could lose; only the home knows, from feature level 8.
+    pub unconfirmed: Option<u64>,
     /// True if the Region holds the identity key, so that users and sessions can call it.
     pub ready: bool,
 }
@@ -361,6 +363,7 @@ pub(crate) fn view(status: messages::NodeStatus) -> NodeView {
             home: Some(status.identity_home).filter(|home| !home.is_empty()),
             sequence: status.identity_sequence,
             lag: status.identity_lag,
+            unconfirmed: status.identity_unconfirmed,
             ready: status.identity_ready,
         },
         backup: status.backup.map(|backup| BackupView {

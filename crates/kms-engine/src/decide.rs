@@ -10,7 +10,7 @@ use kms_ops::{
 };
 use kms_state::{Outcome, Proposal, Refusal, State};
 use kms_transport::{KeyQuery, async_trait};
-use kms_types::{KeyArn, KeyId};
+use kms_types::{Epoch, KeyArn, KeyId};
 use std::{error::Error as StdError, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -211,13 +211,14 @@ impl Decider {
         }
     }
 
-    /// Decides one call of IAM or STS.
+    /// Decides one call of IAM or STS. If it made a change, also returns the home's epoch, for
+    /// [`Group::confirm_identity_change`].
     pub async fn decide_iam(
         &self,
         call: &IamCall,
         admitted: State,
         audit: &mut (dyn ChangeRecorder<iam::Answer> + '_),
-    ) -> Result<iam::Answer, IamError> {
+    ) -> Result<(iam::Answer, Option<Epoch>), IamError> {
         let mut admitted = Some(admitted);
         for _ in 0..ATTEMPTS {
             let view = match admitted.take() {
@@ -225,13 +226,14 @@ impl Decider {
                 None => self.view().await?,
             };
             match self.prepare_iam(call, &view)? {
-                IamDecision::Answer(answer) => return Ok(answer),
+                IamDecision::Answer(answer) => return Ok((answer, None)),
                 IamDecision::Propose(pending) => {
                     let proposal = pending.proposal.clone();
                     let committed = self.commit(proposal, pending.answer(), Some(audit)).await;
                     let outcome = committed.map_err(IamError::Internal)?.outcome;
                     if let Some(answer) = pending.respond(&outcome)? {
-                        return Ok(answer);
+                        let epoch = view.identity_record().map(|it| it.version.epoch.clone());
+                        return Ok((answer, epoch));
                     }
                     tracing::debug!("re-evaluating the request");
                 }

@@ -20,8 +20,8 @@ pub use error::{ApiError, Message, TransportError};
 pub use kms_sigv4_verify as sigv4;
 pub use server::{ApiPort, ServerOptions, TrustedProxies, serve, serve_health};
 pub use service::{
-    Admission, Answer, ApiCall, AuditFailure, IamAnswer, KmsService, Origin, QueryCall, Refused,
-    RefusedCall, Reply, StaleMark, Throttled,
+    Admission, Answer, ApiCall, AuditFailure, IamAnswer, KmsService, Origin, QueryCall, QueryReply,
+    Refused, RefusedCall, Reply, StaleMark, Throttled,
 };
 pub use shapes::response_json;
 pub use sigv4::{

@@ -27,6 +27,14 @@ pub type Answer = Result<Response, kms_ops::Error>;
 /// How a call of IAM or STS ends.
 pub type IamAnswer = Result<kms_ops::iam::Answer, IamError>;
 
+/// The result of a signed IAM or STS request.
+pub struct QueryReply {
+    /// The response.
+    pub answer: IamAnswer,
+    /// Whether the change survives the loss of the identity home. `None` if nothing was changed.
+    pub is_replicated: Option<bool>,
+}
+
 /// The service behind the API. One instance serves every connection of a node.
 pub trait KmsService: Send + Sync + 'static {
     /// One linearizable version of the state, confirmed after this call began: the signature is
@@ -101,7 +109,7 @@ pub trait Admission: Send + Sync {
     fn query(
         self: Box<Self>,
         call: Authenticated<QueryCall>,
-    ) -> Reply<'static, Result<IamAnswer, AuditFailure>>;
+    ) -> Reply<'static, Result<QueryReply, AuditFailure>>;
 }
 
 /// The audit record could not be written.

@@ -199,6 +199,7 @@ pub(crate) fn promote(force: Force) -> Input {
     Input::Promote {
         scope: PromoteScope::Key(names::key_id()),
         force,
+        options: kms_region::PromoteOptions::default(),
         request: 1,
     }
 }

@@ -104,7 +104,8 @@ fn voted(old: &Register, new: &Register, command: &Command) -> Option<Arc<Contro
         Command::ProposeRecord { .. }
         | Command::ProposeImport { .. }
         | Command::ProposePromotion { .. }
-        | Command::ProposePromotions { .. } => fresh,
+        | Command::ProposePromotions { .. }
+        | Command::ProposeTakeovers { .. } => fresh,
         // Asked about a record that it had read from another voter, it accepts it now.
         Command::AcceptRecords { records } => {
             let asked = records

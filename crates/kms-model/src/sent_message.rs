@@ -116,7 +116,12 @@ impl fmt::Display for SentMessage {
             Message::IdentityHint { .. }
             | Message::IdentityPull { .. }
             | Message::IdentityChanges { .. }
-            | Message::IdentityPart { .. } => Ok(()),
+            | Message::IdentityPart { .. }
+            | Message::SignedIdentityPull { .. }
+            | Message::SignedIdentityChanges { .. }
+            | Message::SignedIdentityPart { .. }
+            | Message::ConfirmIdentities { .. }
+            | Message::IdentityPromise { .. } => Ok(()),
             Message::DirectoryPrepare { generation, ballot } => {
                 write!(f, " {generation} {}", epoch(ballot))
             }

@@ -254,6 +254,8 @@ impl AdminHandler for Admin {
         let parameters = json!({
             "scope": scope_name(&request),
             "unsafe": request.unsafe_without_majority,
+            "acceptIamLoss": request.accept_iam_loss,
+            "failback": request.failback.is_some(),
             "confirmation": request.confirmation,
         });
         // Checked inside the audited part: a wrong confirmation leaves a record, too (G3).

@@ -1,7 +1,7 @@
 //! What every concern of the machine may use: the Region's state, the time, the other voters, and
 //! the ways out. A concern keeps everything else to itself.
 
-use kms_state::{Command, ControlRecord, Directory, RegionRole, Register, State};
+use kms_state::{Command, ControlRecord, Directory, Level, RegionRole, Register, State};
 use kms_types::{Incarnation, KeyId, Region, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Write};
@@ -39,6 +39,10 @@ pub(crate) struct Peer {
     pub(crate) incarnation: Incarnation,
     /// When its last message came.
     pub(crate) last_heard: Option<Timestamp>,
+    /// When this leader began to listen for it.
+    known_since: Timestamp,
+    /// The feature level in its last message.
+    pub(crate) level: Option<Level>,
 }
 
 impl Context {
@@ -87,6 +91,8 @@ impl Context {
             self.peers.entry(region).or_insert(Peer {
                 incarnation: voter.incarnation,
                 last_heard: None,
+                known_since: self.now,
+                level: None,
             });
         }
         true
@@ -179,6 +185,18 @@ impl Context {
     pub(crate) fn is_heard(&self, region: &Region) -> bool {
         let last = self.peers.get(region).and_then(|peer| peer.last_heard);
         last.is_some_and(|last| self.now.millis_since(last) < self.config.silence_ms)
+    }
+
+    /// Unlike the negation of [`Self::is_heard`], this gives a voter time to reach a new leader.
+    pub(crate) fn is_silent(&self, region: &Region) -> bool {
+        self.peers.get(region).is_none_or(|peer| {
+            let since = peer.last_heard.unwrap_or(peer.known_since);
+            self.now.millis_since(since) >= self.config.silence_ms
+        })
+    }
+
+    pub(crate) fn is_data(&self, region: &Region) -> bool {
+        self.state.directory().is_some_and(|it| it.is_data(region))
     }
 
     pub(crate) fn is_majority<'a>(&self, regions: impl IntoIterator<Item = &'a Region>) -> bool {

@@ -2,22 +2,30 @@
 //! Regions (docs/adr/0013). They pull from the home, in the order of its changes.
 //!
 //! ```text
-//!   home       ── hint(position) ──►  others
-//!   home       ◄── pull(position, copy under way) ──  other
-//!   home       ── changes after that position, or the next part of a whole copy ──►  other ──► its log
+//!   home  ── hint(position), or the new changes if the other had all earlier ones ──►  other
+//!   home  ◄── pull(position, copy under way), which also confirms that position ──  other
+//!   home  ── changes after that position, or the next part of a whole copy ──►  other ──► its log
 //! ```
 //!
-//! What is refused (a gap, another history, an older epoch) is refused by the state machine; here
-//! only questions and answers are matched. A Region that becomes home says so by an empty change in
-//! its epoch, so that nobody stays ahead of it on the history that ended with the old home.
+//! What is refused (a gap, another history, an older epoch, a forged copy) is refused by the state
+//! machine; here only requests and responses are matched. A Region that becomes home says so by an
+//! empty change in its epoch, so that nobody stays ahead of it on the history that ended with the
+//! old home.
+
+mod confirmations;
+mod relay;
+mod server;
 
 use kms_state::{
-    Command, Identity, IdentityChange, IdentityCopy, IdentityEntry, Outcome, Position, iam::Stored,
+    Command, IdentityChange, IdentityCopy, IdentityEntry, IdentityProof, Level, Outcome, Position,
 };
 use kms_types::{Region, Timestamp};
-use std::{collections::BTreeMap, sync::Arc};
 
-use crate::{Message, context::Context, message::batches, pending::Pending, pull::quiet_until};
+use crate::{Message, context::Context, pending::Pending, pull::quiet_until};
+use confirmations::Confirmations;
+use relay::Relays;
+use server::IdentityServer;
+pub(crate) use server::can_serve;
 
 /// What the machine keeps about identity records; all of it is made anew by the next leader.
 #[derive(Debug, Clone, Default)]
@@ -31,39 +39,9 @@ pub(crate) struct IdentitySync {
     proposed: bool,
     /// The home's newest position, as it said last.
     newest: Position,
-    /// The position that the others were sent last.
-    announced: Position,
-    /// By the Region that takes it.
-    copies: BTreeMap<Region, WholeCopy>,
-}
-
-/// The records as they were when a whole copy was begun.
-#[derive(Debug, Clone)]
-struct WholeCopy {
-    position: Position,
-    /// At least one: an empty copy has a part as well, which says that it is complete.
-    parts: Vec<Vec<Arc<Stored>>>,
-}
-
-impl WholeCopy {
-    fn of(identity: &Identity) -> Self {
-        let mut parts = batches(identity.all().cloned());
-        if parts.is_empty() {
-            parts.push(Vec::new());
-        }
-        let position = identity.position().clone();
-        Self { position, parts }
-    }
-
-    fn part(&self, part: u32) -> Option<IdentityCopy> {
-        let records = self.parts.get(usize::try_from(part).ok()?)?;
-        Some(IdentityCopy {
-            position: self.position.clone(),
-            part,
-            parts: u32::try_from(self.parts.len()).unwrap_or(u32::MAX),
-            records: records.iter().map(|stored| (**stored).clone()).collect(),
-        })
-    }
+    relays: Relays,
+    pub(crate) server: IdentityServer,
+    pub(crate) confirmations: Confirmations,
 }
 
 /// What operators see of it.
@@ -78,34 +56,35 @@ pub struct IdentityStatus {
 }
 
 impl IdentitySync {
-    pub(crate) fn run(&mut self, cx: &mut Context) {
+    /// `ahead` are the Regions whose newer records a promotion here waits for.
+    pub(crate) fn run(&mut self, cx: &mut Context, ahead: &[Region]) {
         if let Some(home) = followed_home(cx).cloned() {
-            return self.pull(cx, &home);
+            if !self.proposed && cx.holds_material() {
+                self.relays.run(cx, &home, ahead);
+                self.pull(cx, &home);
+            }
+            return;
         }
+        self.relays = Relays::default();
         let Some((_, epoch)) = cx.state.identity_home() else {
             return;
         };
-        let epoch = epoch.clone();
-        let position = cx.state.identity().position().clone();
-        let is_new = position.epoch.as_ref().is_some_and(|of| *of != epoch);
+        let made_in = cx.state.identity().position().epoch.as_ref();
         // The empty change that begins this home's own history (docs/adr/0013).
-        if is_new && cx.now >= self.next_pull {
-            self.propose(
-                cx,
-                Command::ChangeIdentity(Box::<IdentityChange>::default()),
-            );
+        if made_in.is_some_and(|of| of != epoch) && cx.now >= self.next_pull {
+            let command = Command::ChangeIdentity(Box::<IdentityChange>::default());
+            self.propose(cx, command);
         }
-        if position != self.announced {
-            self.announced = position;
-            hint_if_home(cx);
-        }
+        self.server.announce(cx);
+        self.confirmations.run(cx);
     }
 
     /// When the next pull is due; none at the home, on a witness, and while an answer is in the own
     /// log.
     pub(crate) fn next_at(&self, cx: &Context) -> Option<Timestamp> {
         let pulls = followed_home(cx).is_some() && cx.holds_material() && !self.proposed;
-        pulls.then_some(self.next_pull)
+        let relay = self.relays.next_at().unwrap_or(self.next_pull);
+        pulls.then_some(self.next_pull.min(relay))
     }
 
     pub(crate) fn status(&self, cx: &Context) -> IdentityStatus {
@@ -125,17 +104,14 @@ impl IdentitySync {
     }
 
     fn pull(&mut self, cx: &mut Context, home: &Region) {
-        if self.proposed || cx.now < self.next_pull || !cx.holds_material() {
+        if cx.now < self.next_pull {
             return;
         }
         self.next_pull = cx.now.plus_millis(cx.config.pull_ms);
-        let identity = cx.state.identity();
-        let position = identity.position().clone();
-        if std::mem::take(&mut self.has_news) || self.newest > position {
+        if std::mem::take(&mut self.has_news) || self.newest > *cx.state.identity().position() {
             self.fetching_until = self.next_pull;
         }
-        let copy = identity.incoming();
-        cx.send(home, Message::IdentityPull { position, copy });
+        send_pull(cx, home);
     }
 
     fn propose(&mut self, cx: &mut Context, command: Command) {
@@ -147,64 +123,44 @@ impl IdentitySync {
 
     pub(crate) fn concluded(&mut self, cx: &Context, outcome: Option<&Outcome>) {
         self.proposed = false;
+        self.relays.concluded(cx, outcome);
         let wait_ms = match outcome {
             Some(Outcome::Applied) => 0,
             // A refusal moves nothing: the next pull asks from the same position, a little later.
             _ => cx.config.resend_ms,
         };
         let behind = self.newest != *cx.state.identity().position();
-        if behind || wait_ms > 0 {
+        // The home waits for the next pull, which confirms the change (rule 20).
+        let confirms = cx.state.identity_proof().is_some();
+        // Its response may bring further changes, so a hint meanwhile must not start another pull.
+        self.has_news |= confirms;
+        if behind || confirms || wait_ms > 0 {
             self.next_pull = cx.now.plus_millis(wait_ms);
         }
     }
 
     pub(crate) fn on_hint(&mut self, cx: &Context, from: &Region, position: Position) {
+        // An upgrade or a rekey changes no record, and yet calls for a new proof.
+        let lacks_proof = signs_for(cx, from) && cx.state.identity_proof().is_none();
+        let is_news = lacks_proof || position != *cx.state.identity().position();
+        self.hear_position(cx, from, position, is_news);
+    }
+
+    /// Notes the home's position, and pulls at once if `needs_pull`.
+    pub(crate) fn hear_position(
+        &mut self,
+        cx: &Context,
+        from: &Region,
+        position: Position,
+        needs_pull: bool,
+    ) {
         if followed_home(cx) == Some(from) {
-            let is_news = position != *cx.state.identity().position();
-            self.has_news |= is_news;
-            self.next_pull = match is_news {
+            self.has_news |= needs_pull;
+            self.next_pull = match needs_pull {
                 true => cx.now.max(self.fetching_until),
                 false => quiet_until(cx, self.next_pull),
             };
             self.newest = position;
-        }
-    }
-
-    pub(crate) fn on_pull(
-        &mut self,
-        cx: &mut Context,
-        from: &Region,
-        position: &Position,
-        copy: Option<(Position, u32)>,
-    ) {
-        if !cx.state.is_identity_home() {
-            return;
-        }
-        let begun = self.copies.get(from);
-        let begun = begun.map(|copy| copy.position.clone());
-        // A copy goes on only from the state that it was begun with: its parts count together.
-        match copy.filter(|(of, _)| Some(of) == begun.as_ref()) {
-            Some((_, part)) => self.send_part(cx, from, part),
-            None => match changes_after(cx, position) {
-                Some(entries) => {
-                    self.copies.remove(from);
-                    let newest = cx.state.identity().position().clone();
-                    cx.send(from, Message::IdentityChanges { entries, newest });
-                }
-                None => {
-                    let copy = WholeCopy::of(cx.state.identity());
-                    self.copies.insert(from.clone(), copy);
-                    self.send_part(cx, from, 0);
-                }
-            },
-        }
-    }
-
-    fn send_part(&mut self, cx: &mut Context, to: &Region, part: u32) {
-        match self.copies.get(to).and_then(|copy| copy.part(part)) {
-            Some(copy) => cx.send(to, Message::IdentityPart { copy }),
-            // There is no such part: the next pull begins another copy.
-            None => drop(self.copies.remove(to)),
         }
     }
 
@@ -214,6 +170,7 @@ impl IdentitySync {
         from: &Region,
         entries: Vec<IdentityEntry>,
         newest: Position,
+        proof: Option<Box<IdentityProof>>,
     ) {
         if followed_home(cx) != Some(from) {
             return;
@@ -225,8 +182,18 @@ impl IdentitySync {
             self.next_pull = quiet_until(cx, self.next_pull);
         }
         // An answer that came late has nothing new (C7).
-        if entries.last().is_some_and(|last| last.position > *own) {
-            self.propose(cx, Command::FollowIdentity { entries });
+        let has_changes = entries.last().is_some_and(|last| last.position > *own);
+        let is_needed = |proof: &IdentityProof| {
+            cx.state.identity_proof().is_none()
+                && proof.describes(cx.state.identity())
+                && cx.state.is_signed_by_home(proof)
+        };
+        match proof.filter(|_| signs_for(cx, from)) {
+            Some(proof) if has_changes || is_needed(&proof) => {
+                self.propose(cx, Command::FollowSignedIdentity { entries, proof });
+            }
+            None if has_changes => self.propose(cx, Command::FollowIdentity { entries }),
+            _ => {}
         }
     }
 
@@ -238,31 +205,70 @@ impl IdentitySync {
     }
 
     pub(crate) fn on_part(&mut self, cx: &mut Context, from: &Region, copy: IdentityCopy) {
-        if followed_home(cx) == Some(from) {
+        // An unsigned part must not complete a copy that a relay has begun.
+        if followed_home(cx) == Some(from) && !signs_for(cx, from) {
             self.end_fetch(cx);
             self.newest = self.newest.clone().max(copy.position.clone());
             self.propose(cx, Command::ReplaceIdentity(Box::new(copy)));
         }
     }
-}
 
-/// Tells everybody how far the records have come.
-pub(crate) fn hint_if_home(cx: &mut Context) {
-    if cx.state.is_identity_home() {
-        for to in cx.others() {
-            let position = cx.state.identity().position().clone();
-            cx.send(&to, Message::IdentityHint { position });
+    pub(crate) fn on_signed_part(
+        &mut self,
+        cx: &mut Context,
+        from: &Region,
+        copy: Box<IdentityCopy>,
+        proof: Box<IdentityProof>,
+    ) {
+        let Some(home) = followed_home(cx).filter(|_| signs_for(cx, from)) else {
+            return;
+        };
+        if home == from {
+            self.end_fetch(cx);
+        } else if self.proposed || !self.relays.accept(cx, from, &copy, &proof) {
+            return;
         }
+        self.newest = self.newest.clone().max(copy.position.clone());
+        self.propose(cx, Command::ReplaceSignedIdentity { copy, proof });
     }
 }
 
-/// One message full of what follows; none when only a whole copy helps.
-fn changes_after(cx: &Context, position: &Position) -> Option<Vec<IdentityEntry>> {
-    let entries = cx.state.identity().entries_after(position)?;
-    let few = entries
-        .take(crate::MAX_ITEMS)
-        .map(|entry| IdentityEntry::clone(entry));
-    Some(batches(few).into_iter().next().unwrap_or_default())
+/// Tells everybody how far the records have come, and asks for the confirmations that are missing.
+pub(crate) fn hint_if_home(cx: &mut Context) {
+    if !cx.state.is_identity_home() {
+        return;
+    }
+    for to in cx.others() {
+        let position = cx.state.identity().position().clone();
+        let message = match signs_for(cx, &to) && !confirmations::has_confirmed(cx, &to) {
+            true => Message::ConfirmIdentities { position },
+            false => Message::IdentityHint { position },
+        };
+        cx.send(&to, message);
+    }
+}
+
+/// Returns `true` if this Region and `peer` are data Regions that exchange signed identities.
+pub(crate) fn signs_for(cx: &Context, peer: &Region) -> bool {
+    let level = cx.peers.get(peer).and_then(|peer| peer.level);
+    cx.holds_material()
+        && cx.is_data(peer)
+        && level.is_some_and(|level| level.min(cx.state.level()) >= Level::SIGNED_IDENTITIES)
+}
+
+fn send_pull(cx: &mut Context, to: &Region) {
+    let identity = cx.state.identity();
+    let position = identity.position().clone();
+    let copy = identity.incoming();
+    let message = match signs_for(cx, to) {
+        true => Message::SignedIdentityPull {
+            position,
+            copy,
+            confirms: confirmations::may_confirm(cx),
+        },
+        false => Message::IdentityPull { position, copy },
+    };
+    cx.send(to, message);
 }
 
 /// Goes by this Region's own committed record: what a former home says counts nothing (C6).

@@ -1,6 +1,6 @@
 //! What sets rules 1 to 14 in motion: the own log, other Regions, operators, time.
 
-use kms_state::{DirectoryChange, InstallMaterial, Outcome, State};
+use kms_state::{DirectoryChange, InstallMaterial, Level, Outcome, State};
 use kms_types::{KeyId, Region};
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,13 @@ pub enum Input {
         from: Region,
         /// The message.
         message: Message,
+    },
+    /// The feature level of a peer. Feed it before the message that states it.
+    PeerLevel {
+        /// The peer.
+        from: Region,
+        /// Its level.
+        level: Level,
     },
     /// What became of a proposal of this machine. Feed the state that it led to first.
     Outcome {
@@ -45,6 +52,8 @@ pub enum Input {
         scope: PromoteScope,
         /// What to do without a majority.
         force: Force,
+        /// The choices that other Regions need not verify.
+        options: PromoteOptions,
         /// Comes back in [`crate::Output::Report`].
         request: u64,
     },
@@ -87,6 +96,19 @@ pub enum PromoteScope {
     Key(KeyId),
     /// Every key here whose primary is this Region, which is lost.
     AllOf(Region),
+}
+
+/// The parts of a promotion that concern only the candidate, and so are not in the signed order.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PromoteOptions {
+    /// Move the identity key even if newer identity records cannot be taken (rule 19).
+    /// [`Force::Unsafe`] implies it.
+    pub accepts_iam_loss: bool,
+    /// Regions that the operator has found to have newer identity records, and whose feature level
+    /// keeps the candidate from asking them.
+    pub identities_ahead: Vec<Region>,
+    /// Return these keys of the scope to this Region, without recording a takeover (rule 21).
+    pub failback: Option<Vec<KeyId>>,
 }
 
 /// The keys that an eviction is about.

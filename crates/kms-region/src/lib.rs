@@ -18,6 +18,7 @@
 //! | how a record is agreed on | rounds.rs asks, voter.rs answers, learn.rs lets it take effect |
 //! | one condition that everything hangs on | [`kms_state::LeaderRules`] |
 //! | what is lost with a Region that is removed | holdings.rs |
+//! | how IAM changes spread, and survive their home | iam.rs, promote/identities.rs |
 //! | how a key is stopped in every Region | stop.rs |
 //! | why a hostile Region cannot do more than its own duties | notary.rs |
 
@@ -67,12 +68,14 @@ pub use config::Config;
 pub use digest::RecordsDigest;
 pub use holdings::Holdings;
 pub use iam::IdentityStatus;
-pub use input::{EvictScope, Force, Input, Losses, PromoteScope};
+pub use input::{EvictScope, Force, Input, Losses, PromoteOptions, PromoteScope};
 pub use machine::{
     Machine,
     status::{HeldUp, PeerStatus, Status},
 };
-pub use message::{Ack, Delivery, MAX_ITEMS, Message, MessageError, Offer, SealedMaterial, Want};
+pub use message::{
+    Ack, Delivery, IdentityClaim, MAX_ITEMS, Message, MessageError, Offer, SealedMaterial, Want,
+};
 pub use notary::{Admitted, Attachments, KeyIds, Notary, OrderError, Unproven, endorsed};
 pub use order::{Order, OrderAuthority, OrderedAction};
 pub use output::{Alarm, CarryOut, DirectoryResult, KeyResult, Output};

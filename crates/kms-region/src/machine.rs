@@ -103,8 +103,14 @@ impl Machine {
             Input::Promote {
                 scope,
                 force,
+                options,
                 request,
-            } => self.promotions.promote(cx, scope, force, request),
+            } => self.promotions.promote(cx, scope, force, options, request),
+            Input::PeerLevel { from, level } => {
+                if let Some(peer) = cx.peers.get_mut(&from) {
+                    peer.level = Some(level);
+                }
+            }
             Input::Evict {
                 region,
                 scope,
@@ -202,7 +208,7 @@ impl Machine {
             .run(cx, &mut self.watched, &turn, &mut self.primary.acks);
         self.pulls.run(cx, &self.watched, &turn, &self.learning);
         self.pulls.alarm_if_behind(cx);
-        self.identity.run(cx);
+        self.identity.run(cx, &self.promotions.identity_sources(cx));
         self.hints.run(cx);
     }
 }

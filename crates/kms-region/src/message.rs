@@ -2,11 +2,11 @@
 //! and any of them may be lost, repeated or late (failure case 10). Who sent it is proven by the
 //! driver before the machine sees it.
 
-use kms_crypto::{Commitment, Envelope, ReceiverPublic};
+use kms_crypto::{Commitment, Envelope, ReceiverPublic, SigningKey};
 use kms_state::{
     AcceptAnswer, ControlRecord, DecodeError, Directory, DirectoryAnswer, IdentityCopy,
-    IdentityEntry, Level, MaterialInfo, Position, PromiseAnswer, ProposedDirectory, Register,
-    State, decode, encode,
+    IdentityEntry, IdentityProof, Level, MaterialInfo, Position, PromiseAnswer, ProposedDirectory,
+    Register, State, decode, encode,
 };
 use kms_types::{Epoch, KeyId, KeyState, MaterialId, RecordVersion, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -217,6 +217,52 @@ pub enum Message {
         /// Of the sender's records.
         digest: RecordsDigest,
     },
+    /// A [`Message::IdentityPull`] to the home or a relay (rule 19). This and the next four need
+    /// feature level 8 on both sides.
+    SignedIdentityPull {
+        /// The sender's position.
+        position: Position,
+        /// A whole copy that the sender takes, by its position, and the next part that it needs.
+        copy: Option<(Position, u32)>,
+        /// Whether the sender confirms its position (rule 20).
+        confirms: bool,
+    },
+    /// [`Message::IdentityChanges`] with a proof.
+    SignedIdentityChanges {
+        /// The changes, in order.
+        entries: Vec<IdentityEntry>,
+        /// Of the sender's newest position.
+        proof: Box<IdentityProof>,
+    },
+    /// [`Message::IdentityPart`] with a proof.
+    SignedIdentityPart {
+        /// The part.
+        copy: Box<IdentityCopy>,
+        /// Of the whole copy.
+        proof: Box<IdentityProof>,
+    },
+    /// A [`Message::IdentityHint`] from a home that lacks the receiver's confirmation.
+    ConfirmIdentities {
+        /// The sender's newest position.
+        position: Position,
+    },
+    /// A data Region's [`Message::Promise`] for the identity key. It is one message, so that the
+    /// promise never counts without the claim.
+    IdentityPromise {
+        /// The promise or refusal.
+        answer: Box<PromiseAnswer>,
+        /// The sender's identity records after that answer.
+        claim: IdentityClaim,
+    },
+}
+
+/// What a Region says about its own identity records. Only a signed copy proves it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdentityClaim {
+    /// Their position.
+    pub position: Position,
+    /// Whether it can send them with the home's signature.
+    pub has_proof: bool,
 }
 
 /// What a member has durably installed for one key, under one committed record. It counts for that
@@ -312,8 +358,21 @@ impl Message {
                     .flat_map(|answer| [&answer.accepted, &answer.committed]);
                 named.flatten().map(Arc::as_ref).collect()
             }
+            Self::IdentityPromise { answer, .. } => {
+                let named = answer.accepted.iter().chain(&answer.committed);
+                named.map(Arc::as_ref).collect()
+            }
             Self::SurveyPage { registers, .. } => records_of(registers).collect(),
             _ => Vec::new(),
+        }
+    }
+
+    /// Signs the identity home's proof. A relayed one keeps its signature.
+    pub fn sign_identities(&mut self, state: &State, signing: &SigningKey) {
+        if let Self::SignedIdentityChanges { proof, .. } | Self::SignedIdentityPart { proof, .. } =
+            self
+        {
+            proof.sign(state, signing);
         }
     }
 
@@ -353,7 +412,7 @@ impl Message {
     pub fn name(&self) -> &'static str {
         match self {
             Self::Prepare { .. } => "prepare",
-            Self::Promise { .. } => "promise",
+            Self::Promise { .. } | Self::IdentityPromise { .. } => "promise",
             Self::Accept { .. } => "accept",
             Self::Accepted { .. } => "accepted",
             Self::Pull { .. } | Self::DigestPull { .. } => "pull",
@@ -363,10 +422,10 @@ impl Message {
             Self::Offer(_) => "offer",
             Self::Material(_) => "material",
             Self::Leave { .. } => "leave",
-            Self::IdentityHint { .. } => "identity-hint",
-            Self::IdentityPull { .. } => "identity-pull",
-            Self::IdentityChanges { .. } => "identity-changes",
-            Self::IdentityPart { .. } => "identity-part",
+            Self::IdentityHint { .. } | Self::ConfirmIdentities { .. } => "identity-hint",
+            Self::IdentityPull { .. } | Self::SignedIdentityPull { .. } => "identity-pull",
+            Self::IdentityChanges { .. } | Self::SignedIdentityChanges { .. } => "identity-changes",
+            Self::IdentityPart { .. } | Self::SignedIdentityPart { .. } => "identity-part",
             Self::DirectoryPrepare { .. } => "directory-prepare",
             Self::DirectoryPromise { .. } => "directory-promise",
             Self::DirectoryAccept { .. } => "directory-accept",
@@ -417,7 +476,12 @@ impl Message {
             Self::Material(delivery) => delivery.materials.len(),
             Self::Leave { keys } => keys.len(),
             Self::IdentityHint { .. } | Self::IdentityPull { .. } => 0,
-            Self::IdentityChanges { entries, .. } => entries.len(),
+            Self::SignedIdentityPull { .. } | Self::ConfirmIdentities { .. } => 0,
+            Self::IdentityPromise { .. } => 1,
+            Self::IdentityChanges { entries, .. } | Self::SignedIdentityChanges { entries, .. } => {
+                entries.len()
+            }
+            Self::SignedIdentityPart { copy, .. } => copy.records.len(),
             Self::IdentityPart { copy } => copy.records.len(),
             Self::SurveyPage { registers, .. } => registers.len(),
             Self::DirectoryPrepare { .. }

@@ -320,7 +320,7 @@ impl Notary {
             Command::ProposeRecord { record, .. } | Command::ProposePromotion { record } => {
                 proofs.extend(self.own_proof(state, record));
             }
-            Command::ProposePromotions { records } => {
+            Command::ProposePromotions { records } | Command::ProposeTakeovers { records } => {
                 proofs.extend(
                     records
                         .iter()

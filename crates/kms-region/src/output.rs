@@ -288,6 +288,17 @@ pub enum KeyResult {
     /// The record does not allow it.
     #[error("{0}")]
     Refused(String),
+    /// The identity key stays, because IAM changes would be lost (rule 19).
+    #[error(
+        "this is the identity key, and newer IAM changes that cannot be taken here are reported by {}",
+        names(ahead)
+    )]
+    IdentitiesBehind {
+        /// The Regions that claim to be ahead. Nothing proves that.
+        ahead: Vec<Region>,
+        /// The data Regions that did not respond.
+        silent: Vec<Region>,
+    },
 }
 
 fn names(regions: &[Region]) -> String {

@@ -30,6 +30,8 @@ pub(crate) enum Pending {
     Install { keys: Vec<KeyId> },
     /// Identity records of the home, or the own claim to be it.
     Identity,
+    /// The other Regions' confirmations of identity records.
+    Confirmations,
     /// A key to destroy.
     Destroy { key: KeyId },
     /// The own promise, acceptance or commitment of the next directory.

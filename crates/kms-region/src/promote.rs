@@ -7,6 +7,7 @@
 
 mod adopt;
 mod collect;
+mod identities;
 
 use kms_state::{Command, ControlRecord, Lifecycle, Outcome, PromiseAnswer};
 use kms_types::{Epoch, KeyId, Region, Timestamp};
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::{
-    Force, KeyResult, PromoteScope,
+    Force, KeyResult, PromoteOptions, PromoteScope,
     ballot::{self, Ballot, Overtaken, Phase},
     context::Context,
     delete::due_deletion,
@@ -25,6 +26,7 @@ use crate::{
     unheld::is_unheld,
     update_primary::{is_handed_to, is_successor},
 };
+use identities::{IdentityCatchUp, is_identity_key};
 
 /// Promotions or evictions at a time. Every pass looks at all of them, and every voter signs and
 /// checks what they ask: with all keys of a lost Region at once, answers would come too late.
@@ -34,7 +36,7 @@ pub(crate) const MOST_RUNNING: usize = 2 * MAX_ITEMS;
 pub(crate) struct Promotions {
     running: BTreeMap<KeyId, Promotion>,
     /// Keys of operators' commands whose turn has not come.
-    waiting: BTreeMap<KeyId, Waiting>,
+    waiting: BTreeMap<KeyId, Terms>,
     /// For each of these commands, the voters that have left other keys of it unanswered.
     unanswered: BTreeMap<u64, Vec<Region>>,
     /// The highest epochs that voters have named.
@@ -52,10 +54,14 @@ pub(crate) enum Purpose {
     GiveUp,
 }
 
+/// What an operator has asked for.
 #[derive(Debug, Clone)]
-struct Waiting {
+struct Terms {
     request: u64,
     force: Force,
+    lost: Option<Region>,
+    accepts_iam_loss: bool,
+    is_failback: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -69,6 +75,9 @@ struct Promotion {
     ballot: Ballot<PromiseAnswer, ()>,
     /// Its record takes effect without a majority (rule 9).
     unsafely: bool,
+    /// The former primary is recorded for a failback (rule 21).
+    is_takeover: bool,
+    identities: IdentityCatchUp,
 }
 
 impl Promotions {
@@ -91,19 +100,37 @@ impl Promotions {
         cx: &mut Context,
         scope: PromoteScope,
         force: Force,
+        options: PromoteOptions,
         request: u64,
     ) {
-        let keys = match scope {
-            PromoteScope::Key(key) => vec![key],
-            PromoteScope::AllOf(lost) => keys_of_primary(cx, &lost),
+        let is_failback = options.failback.is_some();
+        let (keys, lost) = match (scope, options.failback) {
+            (PromoteScope::Key(key), _) => (vec![key], None),
+            (PromoteScope::AllOf(lost), None) => (keys_of_primary(cx, &lost), Some(lost)),
+            (PromoteScope::AllOf(holder), Some(mut keys)) => {
+                // The order covers no other keys.
+                keys.retain(|key| cx.committed(key).is_some_and(|it| it.primary == holder));
+                (keys, None)
+            }
+        };
+        let terms = Terms {
+            request,
+            force,
+            lost,
+            accepts_iam_loss: options.accepts_iam_loss || force == Force::Unsafe,
+            is_failback,
         };
         cx.open_request(request, &keys);
         for key in keys {
             let is_lost = |record: Arc<ControlRecord>| stranded::may_give_up(cx, &record);
             if force == Force::Unsafe && cx.committed(&key).is_some_and(is_lost) {
                 // A tombstone always needs a majority.
+                let safe = Terms {
+                    force: Force::Safe,
+                    ..terms.clone()
+                };
                 let result = match self.has_room() {
-                    true => self.begin(cx, key, Purpose::GiveUp, Force::Safe, Some(request)),
+                    true => self.begin(cx, key, Purpose::GiveUp, Some(&safe)),
                     false => Some(KeyResult::InProgress),
                 };
                 if let Some(result) = result {
@@ -111,30 +138,32 @@ impl Promotions {
                 }
                 continue;
             }
+            let is_behind = is_identity_key(cx, &key)
+                && !options.identities_ahead.is_empty()
+                && !terms.accepts_iam_loss;
+            let behind = || KeyResult::IdentitiesBehind {
+                ahead: options.identities_ahead.clone(),
+                silent: cx.others_without(|it| !cx.is_data(it) || cx.is_heard(it)),
+            };
             let result = refused(cx, &key)
                 // A primary whose key is unsettled promotes itself again, which ends that.
                 .or_else(|| is_settled_primary(cx, &key).then_some(KeyResult::AlreadyPrimary))
-                .or_else(|| self.begin_or_wait(cx, key, force, request));
+                .or_else(|| is_behind.then(behind))
+                .or_else(|| self.begin_or_wait(cx, key, &terms));
             if let Some(result) = result {
                 cx.report_key(Some(request), key, result);
             }
         }
     }
 
-    fn begin_or_wait(
-        &mut self,
-        cx: &Context,
-        key: KeyId,
-        force: Force,
-        request: u64,
-    ) -> Option<KeyResult> {
+    fn begin_or_wait(&mut self, cx: &Context, key: KeyId, terms: &Terms) -> Option<KeyResult> {
         if self.waiting.contains_key(&key) {
             return Some(KeyResult::InProgress);
         }
         if self.has_room() || self.running.contains_key(&key) {
-            return self.begin(cx, key, Purpose::Lead, force, Some(request));
+            return self.begin(cx, key, Purpose::Lead, Some(terms));
         }
-        self.waiting.insert(key, Waiting { request, force });
+        self.waiting.insert(key, terms.clone());
         None
     }
 
@@ -145,12 +174,13 @@ impl Promotions {
             return;
         }
         while self.has_room()
-            && let Some((key, Waiting { request, force })) = self.waiting.pop_first()
+            && let Some((key, terms)) = self.waiting.pop_first()
         {
+            let request = terms.request;
             let unanswered = self.unanswered.get(&request).cloned().unwrap_or_default();
             // Somebody may have changed the key meanwhile.
-            let result = refused(cx, &key)
-                .or_else(|| self.begin(cx, key, Purpose::Lead, force, Some(request)));
+            let result =
+                refused(cx, &key).or_else(|| self.begin(cx, key, Purpose::Lead, Some(&terms)));
             match (result, self.running.get_mut(&key)) {
                 (Some(result), _) => cx.report_key(Some(request), key, result),
                 (None, Some(promotion)) => promotion.unanswered = unanswered,
@@ -181,8 +211,7 @@ impl Promotions {
     pub(crate) fn begin_own(&mut self, cx: &Context, key: KeyId, purpose: Purpose) {
         let again = cx.now.plus_millis(cx.config.reclaim_ms);
         self.next_own.insert(key, again);
-        // Only an operator may go on without a majority (rule 9).
-        self.begin(cx, key, purpose, Force::Safe, None);
+        self.begin(cx, key, purpose, None);
     }
 
     /// Answers at once only when the operator must wait for another command.
@@ -191,9 +220,11 @@ impl Promotions {
         cx: &Context,
         key: KeyId,
         purpose: Purpose,
-        force: Force,
-        request: Option<u64>,
+        terms: Option<&Terms>,
     ) -> Option<KeyResult> {
+        let request = terms.map(|terms| terms.request);
+        // Only an operator may go on without a majority (rule 9).
+        let force = terms.map_or(Force::Safe, |terms| terms.force);
         if let Some(running) = self.running.get_mut(&key) {
             if running.request.is_some() || running.purpose != purpose {
                 return Some(KeyResult::InProgress);
@@ -201,10 +232,13 @@ impl Promotions {
             // The Region's own attempt becomes the operator's.
             running.request = request;
             running.force = force;
+            terms.inspect(|terms| running.identities.set_terms(terms));
             running.ballot.deadline = cx.now.plus_millis(cx.config.majority_ms);
             return None;
         }
         let epoch = self.next_epoch(cx, &key);
+        let mut identities = IdentityCatchUp::default();
+        terms.inspect(|terms| identities.set_terms(terms));
         let promotion = Promotion {
             purpose,
             request,
@@ -212,6 +246,8 @@ impl Promotions {
             unanswered: Vec::new(),
             ballot: Ballot::new(cx, epoch),
             unsafely: false,
+            is_takeover: purpose == Purpose::Lead && terms.is_some_and(|it| !it.is_failback),
+            identities,
         };
         self.running.insert(key, promotion);
         None
@@ -271,7 +307,7 @@ impl Promotions {
         if matches!(result, KeyResult::NoMajority { .. }) {
             // Whoever does not answer for one key does not for the next: the operator need not hear
             // that of each in turn.
-            let same = |_: &KeyId, waiting: &mut Waiting| Some(waiting.request) == request;
+            let same = |_: &KeyId, waiting: &mut Terms| Some(waiting.request) == request;
             for (key, _) in self.waiting.extract_if(.., same) {
                 cx.report_key(request, key, result.clone());
             }

@@ -1,14 +1,17 @@
 //! Rule 3: answering other Regions that ask for promises and acceptances. An answer leaves only
 //! after the own Region's log holds what it says.
 
-use kms_state::{AcceptAnswer, Command, ControlRecord, Outcome, PromiseAnswer, ProposedDirectory};
+use kms_state::{
+    AcceptAnswer, Command, ControlRecord, Outcome, PromiseAnswer, ProposedDirectory,
+    iam::identity_key_id,
+};
 use kms_types::{Epoch, KeyId, RecordVersion, Region};
 use std::collections::BTreeSet;
 
 use crate::{
-    Alarm, Message,
+    Alarm, IdentityClaim, Message,
     context::Context,
-    learn,
+    iam, learn,
     message::batches,
     pending::{DirectoryQuestion, Pending},
 };
@@ -90,7 +93,19 @@ impl Voter {
         for question in asked {
             self.promises.remove(question);
         }
-        if let Some(Outcome::Promised(answers)) = outcome {
+        if let Some(Outcome::Promised(mut answers)) = outcome {
+            // Rule 19: the state is at least as new as the promise, so the claim covers every
+            // change that this Region has confirmed.
+            let identity_key = cx.state.deployment().map(identity_key_id);
+            let identity_key = identity_key.filter(|_| iam::signs_for(cx, to));
+            for answer in answers.extract_if(.., |answer| Some(answer.key) == identity_key) {
+                let claim = IdentityClaim {
+                    position: cx.state.identity().position().clone(),
+                    has_proof: iam::can_serve(cx, to),
+                };
+                let answer = Box::new(answer);
+                cx.send(to, Message::IdentityPromise { answer, claim });
+            }
             for answers in batches::<PromiseAnswer>(answers) {
                 cx.send(to, Message::Promise { answers });
             }

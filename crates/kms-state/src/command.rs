@@ -630,6 +630,28 @@ pub enum Command {
         /// A digest of each access key id with its secret.
         digests: std::collections::BTreeSet<[u8; 32]>,
     },
+    /// [`Self::FollowIdentity`] with the home's proof. Needs [`Level::SIGNED_IDENTITIES`].
+    FollowSignedIdentity {
+        /// The changes, or none if only the proof is new.
+        entries: Vec<IdentityEntry>,
+        /// Stored if it describes the result.
+        proof: Box<crate::IdentityProof>,
+    },
+    /// [`Self::ReplaceIdentity`] for a copy that any Region may have sent. Needs
+    /// [`Level::SIGNED_IDENTITIES`].
+    ReplaceSignedIdentity {
+        /// One part.
+        copy: Box<IdentityCopy>,
+        /// The home's proof of the whole copy.
+        proof: Box<crate::IdentityProof>,
+    },
+    /// Stores what the identity home knows of its peers. Needs [`Level::SIGNED_IDENTITIES`].
+    RecordIdentityConfirmations(Box<crate::IdentityConfirmations>),
+    /// [`Self::ProposePromotions`] that a failback can undo. Needs [`Level::TAKEOVERS`].
+    ProposeTakeovers {
+        /// The adopted records, each in its new epoch.
+        records: Vec<ControlRecord>,
+    },
 }
 
 thread_local! {
@@ -751,6 +773,10 @@ impl Command {
             Self::ChangeNotices { .. } => "ChangeNotices",
             Self::ReadmitNode { .. } => "ReadmitNode",
             Self::RecordNodeSecrets { .. } => "RecordNodeSecrets",
+            Self::FollowSignedIdentity { .. } => "FollowSignedIdentity",
+            Self::ReplaceSignedIdentity { .. } => "ReplaceSignedIdentity",
+            Self::RecordIdentityConfirmations(_) => "RecordIdentityConfirmations",
+            Self::ProposeTakeovers { .. } => "ProposeTakeovers",
             Self::RevokeOperator { .. } => "RevokeOperator",
             Self::MergeRegisters { .. } => "MergeRegisters",
             Self::FinishSurvey { .. } => "FinishSurvey",

@@ -57,6 +57,11 @@ impl Level {
     pub const READMISSIONS: Self = Self(8);
     /// Only an edit of a home node's file replaces a root or service secret, which is then retired.
     pub const RETIRED_SECRETS: Self = Self(8);
+    /// The identity home signs its records, peers confirm and relay them, and a new home takes the
+    /// newest.
+    pub const SIGNED_IDENTITIES: Self = Self(8);
+    /// A promoted Region records which keys it took from whom.
+    pub const TAKEOVERS: Self = Self(8);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.

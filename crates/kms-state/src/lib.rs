@@ -78,9 +78,10 @@ pub use rules::{Applying, LeaderRules, Rules, Sound, StopRules, VoterRules};
 pub use service_event::{Requested, ServiceAct, ServiceEvent, ServiceEventId};
 pub use small_map::SmallMap;
 pub use state::{
-    AuditDraft, AuditEventId, Deadline, History, HistoryOrigin, InStore, NodeReadmission, Notice,
-    OutboxEntry, Restoration, RestorationEffect, RestoredKeys, RestoredPlace, SeenRole, SeenState,
-    State, named_grant_id,
+    AuditDraft, AuditEventId, Deadline, History, HistoryOrigin, IdentityConfirmations,
+    IdentityProof, IdentitySafety, InStore, NodeReadmission, Notice, OutboxEntry, Restoration,
+    RestorationEffect, RestoredKeys, RestoredPlace, SeenRole, SeenState, State, Takeover,
+    named_grant_id,
 };
 pub use stop::{KeyAccess, Restriction, RestrictionKind, RestrictionStage, StopOrder};
 pub use usage::{AccessKeyUsage, LastUsage, UsedAccessKey, UsedKey, UsedService};

@@ -14,6 +14,8 @@ mod evidence;
 mod grants;
 mod histories;
 mod iam;
+mod identity_proof;
+mod identity_safety;
 mod key_stores;
 mod keys;
 mod meta;
@@ -30,12 +32,15 @@ mod service_events;
 mod stale;
 mod stop_orders;
 mod table;
+mod takeovers;
 mod usage;
 
 pub use ancestry::{SeenRole, SeenState};
 pub use audit_outbox::{AuditDraft, AuditEventId, OutboxEntry};
 pub use grants::named_grant_id;
 pub use histories::{History, HistoryOrigin};
+pub use identity_proof::IdentityProof;
+pub use identity_safety::{IdentityConfirmations, IdentitySafety};
 pub use key_stores::InStore;
 pub use keys::Deadline;
 pub(crate) use meta::{DirectoryRegister, Meta};
@@ -45,6 +50,7 @@ pub use readmissions::NodeReadmission;
 pub use restoration::{Restoration, RestoredKeys, RestoredPlace};
 pub use restoration_effects::RestorationEffect;
 pub(crate) use table::{Record, StoredTable, changes_between};
+pub use takeovers::Takeover;
 
 use kms_crypto::Sha256;
 use std::{
@@ -57,8 +63,10 @@ use crate::{Change, DecodeError, Identity, Rules, Sound};
 
 /// Tables that change although nobody asks for anything: the clock and the positions of histories,
 /// what is remembered for a while, and when keys were last used.
-const BOOKKEEPING: [u8; 10] = [
+const BOOKKEEPING: [u8; 12] = [
     audit_outbox::AuditOutbox::BYTE,
+    identity_proof::IdentityProofs::BYTE,
+    identity_safety::Confirmations::BYTE,
     key_stores::TokenLogins::BYTE,
     positions::PositionsOfPeers::BYTE,
     meta::MetaTable::BYTE,
@@ -119,6 +127,9 @@ table::tables! {
         audit_outbox: audit_outbox::AuditOutbox,
         successions: domain_keys::Successions,
         histories: histories::Histories,
+        identity_confirmations: identity_safety::Confirmations,
+        identity_proofs: identity_proof::IdentityProofs,
+        takeovers: takeovers::Takeovers,
         node_secrets: node_secrets::NodeSecrets,
         stop_orders: stop_orders::StopOrders,
         deployment_orders: deployment_orders::DeploymentOrders,

@@ -10,6 +10,7 @@ mod elsewhere;
 mod handler;
 mod handover;
 mod history;
+mod identity_safety;
 pub(crate) mod key_turns;
 mod leader;
 mod lease;

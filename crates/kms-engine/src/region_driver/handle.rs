@@ -2,7 +2,7 @@
 
 use kms_region::{
     DirectoryResult, EvictScope, Force, Holdings, IdentityStatus, KeyResult, Losses, OrderError,
-    OrderedAction, PromoteScope,
+    OrderedAction, PromoteOptions, PromoteScope,
 };
 use kms_state::{DirectoryChange, SignedOrder};
 use kms_types::{KeyId, Region};
@@ -57,6 +57,7 @@ pub(super) enum DriverCommand {
     Promote {
         scope: PromoteScope,
         force: Force,
+        options: PromoteOptions,
         order: SignedOrder,
         reply: Reply,
     },
@@ -161,9 +162,22 @@ impl RegionHandle {
         force: Force,
         order: SignedOrder,
     ) -> Result<KeyResults, DriverError> {
+        self.promote_with(scope, force, PromoteOptions::default(), order)
+            .await
+    }
+
+    /// [`Self::promote`] with other than the default options.
+    pub async fn promote_with(
+        &self,
+        scope: PromoteScope,
+        force: Force,
+        options: PromoteOptions,
+        order: SignedOrder,
+    ) -> Result<KeyResults, DriverError> {
         let command = |reply| DriverCommand::Promote {
             scope,
             force,
+            options,
             order,
             reply,
         };

@@ -303,8 +303,15 @@ async fn answer_query(
     let api = call.api();
     // Asked before `query` consumes the admission. STS needs no home: every Region makes sessions.
     let home = admission.identity_home().filter(|_| api == Api::Iam);
-    let answer = admission.query(call).await;
-    let mut answer = query_answer(api, action, id, answer);
+    let reply = admission.query(call).await;
+    let is_replicated = reply.as_ref().ok().and_then(|reply| reply.is_replicated);
+    let mut answer = query_answer(api, action, id, reply.map(|reply| reply.answer));
+    if let Some(is_replicated) = is_replicated {
+        let word = if is_replicated { "safe" } else { "unconfirmed" };
+        answer
+            .headers_mut()
+            .insert("x-meridian-replication", HeaderValue::from_static(word));
+    }
     if let Some(home) = home.and_then(|home| HeaderValue::from_str(home.as_str()).ok()) {
         answer
             .headers_mut()

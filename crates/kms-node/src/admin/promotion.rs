@@ -2,7 +2,7 @@
 
 use kms_admin::{AdminError, OrderedRequest, admin_messages as pb};
 use kms_crypto::RecoveryKey;
-use kms_region::{KeyResult, OrderedAction, PromoteScope};
+use kms_region::{KeyResult, OrderedAction, PromoteOptions, PromoteScope};
 use kms_state::State;
 use kms_types::{KeyId, Region};
 use std::{
@@ -12,7 +12,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 use zeroize::Zeroizing;
 
-use super::{Admin, Reply, done, driver, other_action};
+use super::{Admin, Reply, done, driver, other_action, parse};
 
 const EARLIER_COMMAND_LIMIT: Duration = Duration::from_secs(30);
 const EARLIER_COMMAND_PAUSE: Duration = Duration::from_millis(500);
@@ -71,7 +71,9 @@ impl Admin {
         };
         let recovery = recovery_key(request)?;
         let order = request.signed_order()?;
-        let attempt = || self.region.promote(scope.clone(), force, order.clone());
+        let options = options(request)?;
+        let region = &self.region;
+        let attempt = || region.promote_with(scope.clone(), force, options.clone(), order.clone());
         let results = promote_in_turn(attempt).await.map_err(driver)?;
         let state = self.group.applied().state.clone();
         // A home that was promoted without the key is given it later.
@@ -95,6 +97,38 @@ impl Admin {
             keys_elsewhere: Some(pb::KeysElsewhere { counts }),
         })
     }
+}
+
+fn options(request: &pb::RegionPromoteRequest) -> Reply<PromoteOptions> {
+    let ahead = request.identities_ahead.iter().map(|region| parse(region));
+    let failback = request.failback.as_ref();
+    let failback = failback.map(|it| it.keys.iter().map(|key| parse(key)).collect());
+    Ok(PromoteOptions {
+        accepts_iam_loss: request.accept_iam_loss,
+        identities_ahead: ahead.collect::<Reply<_>>()?,
+        failback: failback.transpose()?,
+    })
+}
+
+/// Describes the last promotion that moved the key here, unless a third Region has it by now.
+pub(super) fn takeover_view(state: &State, key: &KeyId) -> Option<pb::TakeoverView> {
+    let takeover = state.takeover(key)?;
+    let record = state.committed(key)?;
+    let stage = if takeover.is_returned {
+        pb::FailbackStage::Returned
+    } else if state.region() != Some(&record.primary) {
+        return None;
+    } else if !record.is_member(&takeover.from) {
+        pb::FailbackStage::Evicted
+    } else if record.is_active_member(&takeover.from) && record.staged().is_none() {
+        pb::FailbackStage::Ready
+    } else {
+        pb::FailbackStage::Installing
+    };
+    Some(pb::TakeoverView {
+        from: takeover.from.to_string(),
+        stage: stage.into(),
+    })
 }
 
 /// The Region continues an interrupted command, and refuses its keys to a second one meanwhile.

@@ -11,7 +11,10 @@ use kms_state::{
 use kms_types::{KeyId, Region};
 use std::collections::BTreeMap;
 
-use super::{Admin, Reply, done, driver, other_action, parse, promotion::is_promoted};
+use super::{
+    Admin, Reply, done, driver, other_action, parse,
+    promotion::{is_promoted, takeover_view},
+};
 use crate::{
     admin::invitation::{Hex, Invitation},
     node::regions::addresses,
@@ -303,7 +306,7 @@ impl Admin {
             Some(key) => view
                 .state
                 .register(&key)
-                .map(|register| register_view(&key, register))
+                .map(|register| register_view(&view.state, &key, register))
                 .into_iter()
                 .collect(),
             None => {
@@ -311,7 +314,7 @@ impl Admin {
                 following
                     // One more than fits says whether there is a next page.
                     .take(most + 1)
-                    .map(|(key, register)| register_view(key, register))
+                    .map(|(key, register)| register_view(&view.state, key, register))
                     .collect::<Vec<_>>()
             }
         };
@@ -497,6 +500,16 @@ impl Admin {
                 Some(format!("Name a Region that holds it with --in: {holders}"))
             }
             (KeyResult::NotActiveMember, Some(record)) => stranded_advice(state, record),
+            (KeyResult::IdentitiesBehind { silent, .. }, _) => {
+                let silent = match silent.is_empty() {
+                    true => String::new(),
+                    false => format!("No response from {}. ", names(silent).join(", ")),
+                };
+                Some(format!(
+                    "Nothing proves that claim. {silent}Start the identity home, or promote a \
+                     Region that you trust and that has the changes, or pass --accept-iam-loss"
+                ))
+            }
             (KeyResult::Destroyed, Some(record)) if record.is_given_up() => {
                 Some("It was abandoned because no Region has its key material".to_owned())
             }
@@ -612,7 +625,7 @@ fn joining(record: &ControlRecord) -> Vec<String> {
     joining.map(|(region, _)| region.to_string()).collect()
 }
 
-fn register_view(key: &KeyId, register: &Register) -> pb::RegisterView {
+fn register_view(state: &State, key: &KeyId, register: &Register) -> pb::RegisterView {
     let version = |record: &Option<std::sync::Arc<ControlRecord>>| {
         record
             .as_ref()
@@ -634,6 +647,7 @@ fn register_view(key: &KeyId, register: &Register) -> pb::RegisterView {
             .map(|material| material.id.to_string())
             .collect(),
         sequence: register.sequence,
+        takeover: takeover_view(state, key),
         ..pb::RegisterView::default()
     };
     if let Some(record) = register.committed.as_deref() {

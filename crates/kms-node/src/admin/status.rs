@@ -73,6 +73,7 @@ impl Admin {
                 .unwrap_or_default(),
             identity_sequence: state.identity().position().sequence,
             identity_lag: identity.map(|identity| identity.lag),
+            identity_unconfirmed: state.unconfirmed_identity_changes(),
             identity_ready: state
                 .identity_key()
                 .is_some_and(|key| key.state(&self.config.region) == KeyState::Enabled),

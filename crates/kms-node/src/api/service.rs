@@ -19,7 +19,7 @@ use kms_engine::{
 };
 use kms_http::{
     Admission, Answer, ApiCall, ApiError, AuditFailure, Authenticated, Credentials, IamAnswer,
-    KmsService, Origin, QueryCall, Refused, Reply, Throttled,
+    KmsService, Origin, QueryCall, QueryReply, Refused, Reply, Throttled,
 };
 use kms_ops::{AuditFacts, Call, CredentialRef, Error, iam::Action};
 use kms_state::{AccessKeyUsage, LastUsage, State, UsedService};
@@ -377,7 +377,7 @@ impl Admission for Admitted {
     fn query(
         self: Box<Self>,
         call: Authenticated<QueryCall>,
-    ) -> Reply<'static, Result<IamAnswer, AuditFailure>> {
+    ) -> Reply<'static, Result<QueryReply, AuditFailure>> {
         self.service.calls.note_received();
         run_to_completion(|completion| {
             Box::pin(async move {

@@ -33,6 +33,8 @@ enum Subject {
     Record(KeyId),
     /// Revocations of operators and retirements of authorities.
     Operators,
+    /// The same as `Iam`, from a Region that can relay the records while the home is down.
+    RelayedIam,
 }
 
 /// Ordered in the same way in every Region.
@@ -42,10 +44,22 @@ impl Subject {
     fn version(self, state: &State) -> Option<Version> {
         Some(match self {
             Self::Directory => (None, state.directory()?.generation),
-            // Such a Region takes no orders, so it has none to wait for.
+            // Such Regions take no orders, or no relayed records, so they have none to wait for.
             Self::Operators if state.level() < Level::DEPLOYMENT_ORDERS => (None, u64::MAX),
             Self::Operators => (None, operator_denials(state)),
-            Self::Iam => {
+            Self::RelayedIam
+                if state.level() < Level::SIGNED_IDENTITIES
+                    || state.identity_signer().is_none() =>
+            {
+                (
+                    Some(Epoch {
+                        counter: u64::MAX,
+                        region: state.region()?.clone(),
+                    }),
+                    0,
+                )
+            }
+            Self::Iam | Self::RelayedIam => {
                 let position = state.identity().position();
                 (position.epoch.clone(), position.sequence)
             }
@@ -78,6 +92,7 @@ impl DenialSummary {
             // A witness serves no requests.
             if directory.is_data(caller) {
                 subjects.extend(state.is_identity_home().then_some(Subject::Iam));
+                subjects.extend(state.identity_proof().map(|_| Subject::RelayedIam));
                 subjects.extend(newest_records(state).map(Subject::Record));
             }
         }

@@ -232,6 +232,14 @@ impl Metrics {
             );
         }
         let time = whole(state.region_time().as_millis()) / 1e3;
+        if let Some(count) = state.unconfirmed_identity_changes() {
+            page.gauge(
+                "meridian_iam_changes_unconfirmed",
+                "IAM changes that a promotion could lose. Only in the identity home, once every \
+                 data Region has feature level 8.",
+                whole(count),
+            );
+        }
         if let Some(days) = state.access_key_days_left() {
             page.gauge(
                 "meridian_access_key_days_left",

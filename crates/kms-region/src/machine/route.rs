@@ -71,6 +71,14 @@ impl Machine {
                 self.promotions
                     .on_promise(cx, &mut self.learning, &from, answers);
             }
+            Message::IdentityPromise { answer, claim } => {
+                // A witness has no identities, whatever it says.
+                if cx.is_data(&from) {
+                    self.promotions.on_identity_claim(&answer.key, &from, claim);
+                }
+                self.promotions
+                    .on_promise(cx, &mut self.learning, &from, vec![*answer]);
+            }
             Message::Accept { records } => self.voter.on_accept(cx, from, records),
             Message::Accepted { answers } => {
                 self.rounds.on_accepted(cx, &from, &answers);
@@ -102,13 +110,35 @@ impl Machine {
                 delete::on_leave(cx, &mut self.primary.removals, &from, &keys);
             }
             Message::IdentityHint { position } => self.identity.on_hint(cx, &from, position),
+            Message::ConfirmIdentities { position } => {
+                self.identity.hear_position(cx, &from, position, true);
+            }
             Message::IdentityPull { position, copy } => {
-                self.identity.on_pull(cx, &from, &position, copy);
+                self.identity.server.on_pull(cx, &from, &position, copy);
+            }
+            Message::SignedIdentityPull {
+                position,
+                copy,
+                confirms,
+            } => {
+                if confirms {
+                    let confirmations = &mut self.identity.confirmations;
+                    confirmations.on_confirmation(cx, &from, &position);
+                }
+                self.identity.server.on_pull(cx, &from, &position, copy);
             }
             Message::IdentityChanges { entries, newest } => {
-                self.identity.on_changes(cx, &from, entries, newest);
+                self.identity.on_changes(cx, &from, entries, newest, None);
+            }
+            Message::SignedIdentityChanges { entries, proof } => {
+                let newest = proof.position.clone();
+                self.identity
+                    .on_changes(cx, &from, entries, newest, Some(proof));
             }
             Message::IdentityPart { copy } => self.identity.on_part(cx, &from, copy),
+            Message::SignedIdentityPart { copy, proof } => {
+                self.identity.on_signed_part(cx, &from, copy, proof);
+            }
             Message::DirectoryPrepare { generation, ballot } => {
                 voter::on_directory_prepare(cx, from, generation, ballot);
             }
@@ -184,6 +214,7 @@ impl Machine {
             // The state shows what came of these.
             Pending::Commit { .. } | Pending::Directory => {}
             Pending::Identity => self.identity.concluded(cx, outcome.as_ref()),
+            Pending::Confirmations => self.identity.confirmations.concluded(),
             Pending::Destroy { key } => self.deletions.destroy_concluded(&key),
             Pending::OwnDirectory => self.directory.own_concluded(cx, outcome),
             Pending::AnswerDirectory { to, asked } => {

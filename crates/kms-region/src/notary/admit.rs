@@ -1,7 +1,8 @@
 //! Invariant K1: what is left of a message once everything is taken out of it that nothing proves.
 
 use kms_state::{
-    AcceptAnswer, ControlRecord, Directory, Endorsements, Evidence, Register, SignedOrder, State,
+    AcceptAnswer, ControlRecord, Directory, Endorsements, Evidence, PromiseAnswer, Register,
+    SignedOrder, State,
 };
 use kms_types::{KeyId, Region};
 use std::{collections::BTreeMap, sync::Arc};
@@ -157,15 +158,16 @@ impl Claim<'_> {
                 Message::Prepare { epochs }
             }
             Message::Promise { mut answers } => {
-                answers.retain_mut(|answer| {
-                    let highest = answer.highest.as_ref();
-                    if highest.is_some_and(|epoch| !is_plausible(self.state, &answer.key, epoch)) {
-                        return false;
-                    }
-                    answer.committed = self.committed(answer.committed.take());
-                    self.is_accepted(answer.accepted.as_ref())
-                });
+                answers.retain_mut(|answer| self.is_promise_proven(answer));
                 Message::Promise { answers }
+            }
+            Message::IdentityPromise { mut answer, claim } => {
+                match self.is_promise_proven(&mut answer) {
+                    true => Message::IdentityPromise { answer, claim },
+                    false => Message::Promise {
+                        answers: Vec::new(),
+                    },
+                }
             }
             Message::Accept { mut records } => {
                 records.retain(|record| self.may_be_accepted(record));
@@ -232,6 +234,15 @@ impl Claim<'_> {
             },
             other => other,
         }
+    }
+
+    fn is_promise_proven(&mut self, answer: &mut PromiseAnswer) -> bool {
+        let highest = answer.highest.as_ref();
+        if highest.is_some_and(|epoch| !is_plausible(self.state, &answer.key, epoch)) {
+            return false;
+        }
+        answer.committed = self.committed(answer.committed.take());
+        self.is_accepted(answer.accepted.as_ref())
     }
 
     /// Rule 9: only an unsafe promotion displaces anything.

@@ -5,7 +5,7 @@
 use kms_state::{Command, ControlRecord, Level, Outcome, RecordError, Refusal};
 use kms_types::KeyId;
 
-use super::{Promotions, Purpose};
+use super::{Promotions, Purpose, identities::IdentityReadiness};
 use crate::{
     Alarm, Force, KeyResult, ballot::Phase, context::Context, learn::Learning, message::batches,
     pending::Pending, stranded, unheld::newest_record,
@@ -25,6 +25,14 @@ impl Promotions {
             return None;
         }
         let promotion = self.running.get_mut(key)?;
+        match promotion.identity_readiness(cx, key) {
+            IdentityReadiness::Ready => {}
+            IdentityReadiness::Waiting => return None,
+            IdentityReadiness::Refused(result) => {
+                self.finish(cx, key, result);
+                return None;
+            }
+        }
         let promises = promotion.ballot.promises()?;
         let Some(highest) = cx.state.rules().record_to_adopt(&promises.given) else {
             // Nobody who has promised has accepted anything: there is no such key.
@@ -59,6 +67,16 @@ impl Promotions {
     pub(super) fn propose(&mut self, cx: &mut Context, records: Vec<ControlRecord>) {
         for record in &records {
             self.note_proposed(cx, record);
+        }
+        let (takeovers, records): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| {
+            let promotion = self.running.get(&record.key);
+            cx.state.level() >= Level::TAKEOVERS && promotion.is_some_and(|it| it.is_takeover)
+        });
+        for records in batches(takeovers) {
+            let command = Command::ProposeTakeovers {
+                records: records.clone(),
+            };
+            cx.propose(command, Pending::Promotions { records });
         }
         let entries = match cx.state.level() >= Level::SERVING_LEASES {
             true => batches(records),

@@ -108,7 +108,7 @@ impl Promotions {
 }
 
 impl Promises<PromiseAnswer> {
-    fn has_answer_of(&self, region: &Region) -> bool {
+    pub(super) fn has_answer_of(&self, region: &Region) -> bool {
         self.given.contains_key(region) || self.refused.contains_key(region)
     }
 }

@@ -309,6 +309,7 @@ fn case_11_promoting_the_keys_of_a_lost_successor_takes_the_key_back() {
         let promote = kms_region::Input::Promote {
             scope: scope.clone(),
             force: kms_region::Force::Safe,
+            options: kms_region::PromoteOptions::default(),
             request: 1,
         };
         world.input(&region("a"), Some(promote));

@@ -36,14 +36,14 @@ pub(super) fn put(world: &mut World, at: &str, name: &str, document: &str) -> Ou
     world.run(at, Command::ChangeIdentity(Box::new(change)))
 }
 
-fn document(world: &World, at: &str, name: &str) -> Option<String> {
+pub(super) fn document(world: &World, at: &str, name: &str) -> Option<String> {
     let user = world.state(at).identity().user(account(), name)?;
     user.inline_policies
         .get("p")
         .map(|document| document.text().to_owned())
 }
 
-fn assert_equal(world: &World, names: &[&str]) {
+pub(super) fn assert_equal(world: &World, names: &[&str]) {
     for name in names {
         let one = world.state(names[0]).identity();
         let other = world.state(name).identity();
@@ -137,10 +137,12 @@ fn the_home_moves_and_the_old_one_returns_without_its_unshared_tail() {
         Some(Input::Promote {
             scope,
             force: Force::Safe,
+            options: kms_region::PromoteOptions::default(),
             request: 1,
         }),
     );
-    world.settle(2_000);
+    // The candidate waits until the home counts as silent.
+    world.settle(4_000);
     let (home, epoch) = world.state("b").identity_home().unwrap();
     assert_eq!(*home, region("b"));
     // The claim: the position is in the new epoch before anybody wrote.

@@ -213,6 +213,7 @@ fn rule_6_takes_no_keys_that_are_promised_to_another_for_the_lack_of_a_majority(
     let promote = Input::Promote {
         scope: PromoteScope::AllOf(region("a")),
         force: Force::Safe,
+        options: kms_region::PromoteOptions::default(),
         request: 1,
     };
     world.input(&region("b"), Some(promote));

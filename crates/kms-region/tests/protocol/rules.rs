@@ -198,6 +198,7 @@ fn rule_7_all_keys_of_a_lost_region_in_one_command() {
         Some(Input::Promote {
             scope,
             force: Force::Safe,
+            options: kms_region::PromoteOptions::default(),
             request: 1,
         }),
     );
@@ -209,6 +210,7 @@ fn rule_7_all_keys_of_a_lost_region_in_one_command() {
         Some(Input::Promote {
             scope,
             force: Force::Safe,
+            options: kms_region::PromoteOptions::default(),
             request: 2,
         }),
     );
@@ -230,6 +232,7 @@ fn rule_7_takes_the_keys_of_a_lost_region_in_lots() {
         let input = Input::Promote {
             scope,
             force,
+            options: kms_region::PromoteOptions::default(),
             request,
         };
         world.input(&region("b"), Some(input));
@@ -299,6 +302,7 @@ fn rule_9_waits_once_for_all_keys_of_a_lost_region() {
     let input = Input::Promote {
         scope: kms_region::PromoteScope::AllOf(region("a")),
         force: Force::Unsafe,
+        options: kms_region::PromoteOptions::default(),
         request: 1,
     };
     world.input(&region("b"), Some(input));
@@ -319,6 +323,7 @@ fn rule_9_waits_once_for_a_voter_that_cannot_hear_the_candidate() {
     let input = Input::Promote {
         scope: kms_region::PromoteScope::AllOf(region("a")),
         force: Force::Unsafe,
+        options: kms_region::PromoteOptions::default(),
         request: 1,
     };
     world.input(&region("b"), Some(input));
@@ -348,6 +353,7 @@ fn rule_9_waits_again_for_a_voter_that_answers_late() {
     let input = Input::Promote {
         scope: kms_region::PromoteScope::AllOf(region("a")),
         force: Force::Unsafe,
+        options: kms_region::PromoteOptions::default(),
         request: 1,
     };
     world.input(&region("b"), Some(input));
@@ -404,6 +410,7 @@ fn rule_9_gets_the_promise_of_every_voter_that_is_left() {
     let input = Input::Promote {
         scope: kms_region::PromoteScope::AllOf(region("a")),
         force: Force::Unsafe,
+        options: kms_region::PromoteOptions::default(),
         request: 1,
     };
     world.input(&region("b"), Some(input));

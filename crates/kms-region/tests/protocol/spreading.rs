@@ -158,7 +158,9 @@ fn each_iam_change_of_a_burst_travels_once_and_without_a_timer() {
             super::identity::put(&mut world, "a", &format!("user{step}"), "1");
         }
         for (.., message, _) in &world.net {
-            if let Message::IdentityChanges { entries, .. } = message {
+            if let Message::IdentityChanges { entries, .. }
+            | Message::SignedIdentityChanges { entries, .. } = message
+            {
                 copies += entries.len();
             }
         }
@@ -259,6 +261,7 @@ fn a_batch_leaves_room_for_the_records_that_prove_it() {
         Some(Input::Promote {
             scope,
             force: Force::Safe,
+            options: kms_region::PromoteOptions::default(),
             request: 1,
         }),
     );
@@ -372,6 +375,7 @@ fn play(world: &mut World, backup: &State, fault: Fault, victim: &str, keys: &[K
                 Some(Input::Promote {
                     scope,
                     force: Force::Unsafe,
+                    options: kms_region::PromoteOptions::default(),
                     request: 2,
                 }),
             );

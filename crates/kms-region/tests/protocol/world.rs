@@ -1,9 +1,7 @@
 //! Regions `a`, `b`, `c` with material and `w` without, their logs, and the network between them.
 //! Materials are stand-ins; what the real ones go through is tested with the driver.
 
-use kms_crypto::{
-    Commitment, Envelope, ReceiverKey, ReceiverPublic, VerifyingKey, WrappedMaterial,
-};
+use kms_crypto::{Commitment, Envelope, ReceiverKey, ReceiverPublic, SigningKey, WrappedMaterial};
 use kms_state::{
     Command, ControlRecord, CreateKey, Directory, DirectoryChange, InstallMaterial, Key,
     MaterialInfo, MaterialStatus, NewMaterial, Origin, Outcome, Proposal, RegionRole, ReplicaSeed,
@@ -60,6 +58,10 @@ impl Entropy for Zeros {
     }
 }
 
+pub(super) fn signing_key(seed: u8) -> SigningKey {
+    SigningKey::from_seed([seed; 32].into())
+}
+
 fn receiver() -> ReceiverPublic {
     ReceiverKey::generate(&mut Zeros).public().clone()
 }
@@ -110,6 +112,8 @@ pub(super) struct World {
     feeds_in_batches: bool,
     /// Materials that became current by a rotation so far.
     activated: BTreeSet<MaterialId>,
+    /// The Regions' signing keys, present and future.
+    pub(super) keys: Vec<SigningKey>,
     receiver: ReceiverPublic,
     materials: u8,
 }
@@ -143,6 +147,10 @@ impl World {
             losses: Losses::Refused,
             feeds_in_batches: false,
             activated: BTreeSet::new(),
+            keys: names
+                .iter()
+                .map(|it| signing_key(it.as_bytes()[0]))
+                .collect(),
             receiver: receiver(),
             materials: 1,
         };
@@ -406,6 +414,18 @@ impl World {
         self.net.push((from.clone(), to, message, stamp));
     }
 
+    /// The states of all Regions have the newest level, so the earlier one shows on both ends.
+    fn level_between(&self, from: &Region, to: &Region) -> kms_state::Level {
+        match self
+            .earlier_level
+            .as_ref()
+            .is_some_and(|it| it == from || it == to)
+        {
+            true => kms_state::Level::from(6),
+            false => kms_state::Level::NEWEST,
+        }
+    }
+
     pub(super) fn deliver(&mut self, (from, to, message, (incarnation, generation)): Parcel) {
         if self.cut.contains(&(from.clone(), to.clone())) || !self.sites.contains_key(&to) {
             return;
@@ -428,6 +448,11 @@ impl World {
         let input = match check_sender(&self.sites[&to].state, sender, &message) {
             Ok(()) => {
                 self.heard.insert((to.clone(), from.clone()));
+                let level = self.level_between(&from, &to);
+                if let Some(machine) = &mut self.sites.get_mut(&to).unwrap().machine {
+                    let from = from.clone();
+                    machine.handle(Input::PeerLevel { from, level }, self.now);
+                }
                 Input::Message { from, message }
             }
             Err(SenderRefused::WrongGeneration { .. } | SenderRefused::Removed { .. }) => {
@@ -546,6 +571,7 @@ impl World {
             Some(Input::Promote {
                 scope,
                 force,
+                options: kms_region::PromoteOptions::default(),
                 request,
             }),
         );
@@ -772,7 +798,16 @@ impl CarryOut for Driver<'_> {
             false => kms_state::Level::NEWEST,
         };
         let is_heard = self.world.heard.contains(&(self.at.clone(), to.clone()));
-        let message = message.for_levels(level(self.at), is_heard.then(|| level(&to)));
+        let mut message = message.for_levels(level(self.at), is_heard.then(|| level(&to)));
+        let state = &self.world.sites[self.at].state;
+        if let Some(signing) = self
+            .world
+            .keys
+            .iter()
+            .find(|it| Some(it.verifying()) == state.own_verifying_key())
+        {
+            message.sign_identities(state, signing);
+        }
         let message = Message::decode(&message.encode()).unwrap();
         self.world.post(self.at, to, message);
     }
@@ -855,7 +890,7 @@ fn bootstrap(name: &str, names: &[&str]) -> Command {
             region(name),
             Voter {
                 incarnation,
-                verifying_key: VerifyingKey([0; 32]),
+                verifying_key: signing_key(name.as_bytes()[0]).verifying(),
                 role,
             },
         )

@@ -6,7 +6,7 @@ use kms_types::AccountId;
 
 use super::keys;
 use crate::{
-    CreateKey, IdentityChange, IdentityCopy, IdentityEntry, Outcome, Refusal, State,
+    CreateKey, IdentityChange, IdentityCopy, IdentityEntry, IdentityProof, Outcome, Refusal, State,
     iam::identity_key_id,
 };
 
@@ -47,6 +47,26 @@ pub(super) fn follow(state: &mut State, entries: &[IdentityEntry]) -> Result<Out
 pub(super) fn replace(state: &mut State, copy: &IdentityCopy) -> Result<Outcome, Refusal> {
     refuse_at_home(state)?;
     state.replace_identity(copy)?;
+    Ok(Outcome::Applied)
+}
+
+pub(super) fn follow_signed(
+    state: &mut State,
+    entries: &[IdentityEntry],
+    proof: &IdentityProof,
+) -> Result<Outcome, Refusal> {
+    let outcome = follow(state, entries)?;
+    state.keep_identity_proof(proof);
+    Ok(outcome)
+}
+
+pub(super) fn replace_signed(
+    state: &mut State,
+    copy: &IdentityCopy,
+    proof: &IdentityProof,
+) -> Result<Outcome, Refusal> {
+    refuse_at_home(state)?;
+    state.replace_signed_identity(copy, proof)?;
     Ok(Outcome::Applied)
 }
 

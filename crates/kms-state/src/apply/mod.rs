@@ -203,6 +203,9 @@ impl State {
             Command::ProposePromotions { records } => {
                 Ok(registers::propose_promotions(self, records))
             }
+            Command::ProposeTakeovers { records } => {
+                Ok(registers::propose_takeovers(self, records))
+            }
             Command::AcceptRecords { records } => Ok(registers::accept(self, records)),
             Command::PromiseEpochs { epochs } => Ok(registers::promise(self, epochs)),
             Command::CommitRecords { records } => registers::commit(self, index, records),
@@ -224,6 +227,16 @@ impl State {
             Command::ChangeIdentity(change) => iam::change(self, change),
             Command::FollowIdentity { entries } => iam::follow(self, entries),
             Command::ReplaceIdentity(copy) => iam::replace(self, copy),
+            Command::FollowSignedIdentity { entries, proof } => {
+                iam::follow_signed(self, entries, proof)
+            }
+            Command::ReplaceSignedIdentity { copy, proof } => {
+                iam::replace_signed(self, copy, proof)
+            }
+            Command::RecordIdentityConfirmations(known) => {
+                self.record_identity_confirmations(known);
+                Ok(Outcome::Applied)
+            }
             Command::PromiseDirectory { generation, ballot } => {
                 directory::promise(self, *generation, ballot)
             }

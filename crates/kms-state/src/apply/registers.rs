@@ -21,7 +21,9 @@ mod tests;
 
 pub(super) use commit::commit;
 pub(super) use install::install;
-pub(super) use propose::{propose, propose_import, propose_promotion, propose_promotions};
+pub(super) use propose::{
+    propose, propose_import, propose_promotion, propose_promotions, propose_takeovers,
+};
 pub(super) use renewal::return_to_keys;
 
 use kms_types::{Epoch, KeyId, RecordVersion, Region};

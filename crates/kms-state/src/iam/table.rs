@@ -2,7 +2,7 @@
 //! and the indexes beside them.
 
 use imbl::{OrdMap, Vector};
-use kms_crypto::RecoveryPublic;
+use kms_crypto::{RecoveryPublic, Sha256};
 use kms_types::{AccountId, limits};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -36,6 +36,7 @@ pub struct Identity {
     incoming: Vector<Arc<IdentityCopy>>,
     // Derived.
     by_id: OrdMap<String, IdentityKey>,
+    digests: OrdMap<IdentityKey, [u8; 32]>,
 }
 
 /// The second byte of a stored key.
@@ -215,6 +216,24 @@ impl Identity {
             .map(|copy| (copy.position.clone(), copy.part.saturating_add(1)))
     }
 
+    /// Counts the records in the parts of that copy.
+    pub(crate) fn incoming_records(&self) -> usize {
+        self.incoming.iter().map(|part| part.records.len()).sum()
+    }
+
+    /// Returns the positions of the retained changes, oldest first.
+    pub(crate) fn retained_positions(&self) -> impl DoubleEndedIterator<Item = &Position> {
+        self.tail.values().map(|entry| &entry.position)
+    }
+
+    /// Returns the SHA-256 of the records' own SHA-256 digests, so that a change encodes only the
+    /// records that it touches.
+    pub fn digest(&self) -> [u8; 32] {
+        let mut hash = Sha256::default();
+        self.digests.values().for_each(|digest| hash.update(digest));
+        hash.finalize()
+    }
+
     /// Returns the records that were changed or deleted here after the two histories forked, and
     /// that `other` has in another version.
     pub fn changes_missing_in(&self, other: &Self) -> Vec<IdentityKey> {
@@ -351,6 +370,10 @@ impl Identity {
         Ok(())
     }
 
+    pub(crate) fn discard_incoming(&mut self) {
+        self.incoming.clear();
+    }
+
     fn install(&mut self, position: Position) {
         let parts = std::mem::take(&mut self.incoming);
 
@@ -401,11 +424,15 @@ impl Identity {
         if let Some(id) = stored.record.unique_id() {
             self.by_id.insert(id.to_owned(), key.clone());
         }
+        let mut hash = Sha256::default();
+        hash.update(&encode(&stored));
+        self.digests.insert(key.clone(), hash.finalize());
         self.records.insert(key, Arc::new(stored));
     }
 
     fn remove(&mut self, key: &IdentityKey) {
         self.unindex(key);
+        self.digests.remove(key);
         self.records.remove(key);
     }
 

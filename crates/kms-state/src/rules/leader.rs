@@ -113,4 +113,20 @@ pub trait LeaderRules {
     fn is_of_generation(&self, directory: &Directory, generation: u64) -> bool {
         directory.generation == generation
     }
+
+    /// Rule 19: a candidate for the identity key first takes the newest records of any responder.
+    fn awaits_newer_identities(&self) -> bool {
+        true
+    }
+
+    /// Rule 19: a whole copy of the identity records counts only as the home has signed it.
+    fn accepts_identity_copy(&self, is_proven: bool) -> bool {
+        is_proven
+    }
+
+    /// Rule 20: a Region that has promised a higher epoch confirms no IAM change, because its
+    /// promise has not told the candidate of it.
+    fn confirms_identities(&self, has_promised_higher: bool) -> bool {
+        !has_promised_higher
+    }
 }

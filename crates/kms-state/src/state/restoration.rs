@@ -74,6 +74,8 @@ impl State {
             let mut state = self.clone();
             state.put_meta(begun);
             state.forget_history();
+            // The restored node keeps its number, and yet its file may be of any age.
+            state.keep_node_secrets_of(&BTreeSet::new());
             let history = History {
                 id: with.history,
                 origin: HistoryOrigin::Start,
@@ -122,6 +124,7 @@ impl State {
     /// Positions and proofs are those of an incarnation that has ended.
     fn forget_history(&mut self) {
         self.tables.histories = Default::default();
+        self.tables.identity_confirmations = Default::default();
         self.tables.leaderships = Default::default();
         self.tables.peer_positions = Default::default();
         self.tables.signed_positions = Default::default();
@@ -397,6 +400,20 @@ mod tests {
         assert!(
             matches!(lifecycle, Lifecycle::PendingDeletion { delete_at: at, .. } if at == delete_at)
         );
+    }
+
+    #[test]
+    fn the_file_of_a_restored_node_is_not_taken_for_an_edit() {
+        let mut region = region();
+        let digests = [[1; 32]].into();
+        run(
+            &mut region,
+            10,
+            Command::RecordNodeSecrets { node: 1, digests },
+        );
+        assert!(region.node_secrets(1).is_some());
+        let restored = region.restored(&restoration(0, RestoredKeys::AsTheyWere));
+        assert_eq!(restored.unwrap().unwrap().node_secrets(1), None);
     }
 
     #[test]

@@ -39,16 +39,18 @@ impl State {
             carried: aliases, grants, identity, proposals, token_logins, destroyed_ids, usage,
                 service_events, access_key_usage, audit_outbox, stop_orders, deployment_orders,
                 profiles, undone_identities, seen_states, former_nodes, notices, readmissions,
-                node_secrets;
+                identity_proofs, takeovers;
             // Compared below.
             other: meta, keys, key_stores, successions,
                 // The same rows, marked as restored or wrapped by the new root key.
                 backing_keys, domain_keys,
+                // These describe the files of the lost nodes.
+                node_secrets,
                 // The planner compares these with the other Regions' records.
                 registers,
                 // Positions and proofs end with their incarnation.
                 record_evidence, peer_positions, proven_directories, signed_positions, leaderships,
-                histories
+                histories, identity_confirmations
         }
         if let Some((before, after)) = self.meta().zip(restored.meta()) {
             effects.extend(meta_effects(before, after));

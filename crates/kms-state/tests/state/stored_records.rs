@@ -719,6 +719,53 @@ fn node_secrets_and_retired_secrets_are_golden() {
     insta::assert_snapshot!(stored_forms(&mut state, commands, b"n") + &record);
 }
 
+#[test]
+fn signed_identities_and_takeovers_are_golden() {
+    let mut state = every_table();
+    let signing = kms_crypto::SigningKey::from_seed([1; 32].into());
+    let mut proof = Box::new(kms_state::IdentityProof::unsigned(state.identity()));
+    proof.sign(&state, &signing);
+    let region: kms_types::Region = "eu-west-1".parse().unwrap();
+    let known = kms_state::IdentityConfirmations {
+        stored: [(state.incarnation().unwrap(), proof.position.clone())].into(),
+        unreachable: [region.clone()].into(),
+        below_level: [region.clone()].into(),
+    };
+    let takeover = kms_state::Takeover {
+        from: region.clone(),
+        epoch: kms_types::Epoch { counter: 2, region },
+        is_returned: true,
+    };
+    let rows = hex::encode(encode(&((&proof, signing.verifying()), takeover)));
+    let copy = Box::new(kms_state::IdentityCopy {
+        position: proof.position.clone(),
+        part: 0,
+        parts: 1,
+        records: Vec::new(),
+    });
+    let commands = [
+        Command::RaiseLevel {
+            to: Level::SIGNED_IDENTITIES,
+        },
+        Command::RecordIdentityConfirmations(Box::new(known)),
+    ];
+    // These need a signing home and a promotion, which the protocol's tests have.
+    let unapplied = [
+        Command::FollowSignedIdentity {
+            entries: Vec::new(),
+            proof: proof.clone(),
+        },
+        Command::ReplaceSignedIdentity { copy, proof },
+        Command::ProposeTakeovers {
+            records: Vec::new(),
+        },
+    ];
+    let unapplied = unapplied
+        .map(|command| hex::encode(encode(&command)) + "\n")
+        .concat();
+    insta::assert_snapshot!(stored_forms(&mut state, commands, b"c") + &unapplied + &rows);
+}
+
 /// Applies commands, and returns their encodings and the rows of `tables`.
 #[cfg(test)]
 fn stored_forms(

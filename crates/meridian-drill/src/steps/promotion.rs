@@ -152,10 +152,9 @@ impl Context<'_> {
                 what: Some(what),
                 unsafe_without_majority: wanted.without_majority,
                 confirmation: confirmation.clone(),
-                // Signed by the client.
-                order: None,
-                // The nodes of a local cluster have it, and others keep what they have.
-                recovery_key: Vec::new(),
+                // The client signs the order. The nodes of a local cluster have the recovery key,
+                // and others keep what they have.
+                ..messages::RegionPromoteRequest::default()
             };
             let reply = client.region_promote(request).await;
             let reply = reply.map_err(StepError::CommandRefused)?;

@@ -3,8 +3,11 @@
 
 mod change;
 mod clock;
+mod failback;
 mod found;
 mod health;
+mod home_keys;
+mod identities_ahead;
 mod keys_left;
 mod prepare;
 mod promote;
@@ -55,6 +58,9 @@ pub enum RegionCommand {
   meridian region promote --key mrk-0123... --to eu-west-1
   meridian region promote --lost us-east-1 --unsafe    only if no majority of Regions is reachable")]
     Promote(PromoteArgs),
+    /// Return the keys and the identity home that promotions took from a Region.
+    #[command(after_help = failback::EXAMPLES)]
+    Failback(failback::FailbackArgs),
     /// Create the key that recovers access key secrets if the identity home is lost. Store it
     /// offline, not on a node.
     #[command(after_help = recovery_key::EXAMPLES)]
@@ -137,6 +143,7 @@ pub async fn run(command: &RegionCommand) -> Result<(), Failure> {
         RegionCommand::Status(args) => status::status(args).await,
         RegionCommand::Found(args) => found::run(args).await,
         RegionCommand::Promote(args) => promote::promote(args).await,
+        RegionCommand::Failback(args) => failback::run(args).await,
         RegionCommand::RecoveryKey(args) => recovery_key::run(args).await,
         RegionCommand::Evict(args) => evict(args).await,
         RegionCommand::Readmit(args) => readmit::run(args).await,

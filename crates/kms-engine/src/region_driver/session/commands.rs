@@ -49,6 +49,7 @@ impl Session {
             DriverCommand::Promote {
                 scope,
                 force,
+                options,
                 reply,
                 ..
             } => {
@@ -57,6 +58,7 @@ impl Session {
                 self.feed(Input::Promote {
                     scope,
                     force,
+                    options,
                     request,
                 });
             }

@@ -65,6 +65,10 @@ impl Session {
                 // the position.
                 self.positions.insert(from.clone(), position);
                 self.levels.insert(from.clone(), level);
+                self.feed(Input::PeerLevel {
+                    from: from.clone(),
+                    level,
+                });
                 if let Some(time) = self.clocks.hear(&view.state, &from, clocks) {
                     self.own.confirm_time(time);
                 }

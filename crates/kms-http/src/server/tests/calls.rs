@@ -357,7 +357,8 @@ async fn iam_and_sts_answer_in_xml() {
         "{answer}"
     );
     assert!(
-        answer.contains("X-Meridian-Identity-Home: eu-west-1"),
+        answer.contains("X-Meridian-Identity-Home: eu-west-1")
+            && answer.contains("X-Meridian-Replication: unconfirmed"),
         "{answer}"
     );
     let answer = query(

@@ -22,8 +22,8 @@ use zeroize::Zeroizing;
 
 use crate::{
     Admission, Answer, ApiCall, AuditFailure, Authenticated, Authenticator, Credential,
-    Credentials, IamAnswer, KmsService, QueryCall, Refused, Reply, ServerOptions, Throttled,
-    TrustedProxies, serve,
+    Credentials, IamAnswer, KmsService, QueryCall, QueryReply, Refused, Reply, ServerOptions,
+    Throttled, TrustedProxies, serve,
     server::{
         ApiPort,
         budget::Budget,
@@ -132,10 +132,10 @@ impl Admission for Admitted {
     fn query(
         self: Box<Self>,
         call: Authenticated<QueryCall>,
-    ) -> Reply<'static, Result<IamAnswer, AuditFailure>> {
+    ) -> Reply<'static, Result<QueryReply, AuditFailure>> {
         Box::pin(async move {
             let (_, call) = call.into_parts();
-            Ok(match call.action {
+            let answer = match call.action {
                 Action::GetCallerIdentity => {
                     let account = Tree::Text("000000000000".into());
                     Ok(Some(Tree::Struct(vec![("Account", account)])))
@@ -144,6 +144,11 @@ impl Admission for Admitted {
                     "The user with name a cannot be found.".into(),
                 )),
                 _ => Ok(None),
+            };
+            let is_replicated = (call.action == Action::DeleteUser).then_some(false);
+            Ok(QueryReply {
+                answer,
+                is_replicated,
             })
         })
     }

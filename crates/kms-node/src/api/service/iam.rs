@@ -3,13 +3,14 @@
 use kms_audit::Event;
 use kms_engine::{entropy::id_bytes, request_trace::RequestTrace};
 use kms_http::{
-    ApiError, AuditFailure, Authenticated, Caller, IamAnswer, QueryCall, Refused, RefusedCall,
+    ApiError, AuditFailure, Authenticated, Caller, IamAnswer, QueryCall, QueryReply, Refused,
+    RefusedCall,
 };
 use kms_ops::{
     CredentialRef,
     iam::{Action, IamCall, IamError, web_identity},
 };
-use kms_state::{State, UsedService};
+use kms_state::{IdentitySafety, State, UsedService};
 use kms_types::Principal;
 
 use super::{
@@ -29,7 +30,7 @@ impl Service {
         trace: RequestTrace,
         call: Authenticated<QueryCall>,
         completion: Completion,
-    ) -> Result<IamAnswer, AuditFailure> {
+    ) -> Result<QueryReply, AuditFailure> {
         let (caller, call) = call.into_parts();
         let used = match call.action.service() {
             "sts" => Some(UsedService::Sts),
@@ -75,6 +76,7 @@ impl Service {
         // Sessions are signed, not stored: this request proposes nothing.
         self.answer_query(view, trace, caller, call, Completion::default())
             .await
+            .map(|reply| reply.answer)
     }
 
     /// Whom the token of a call was made for.
@@ -95,7 +97,7 @@ impl Service {
         caller: Caller,
         call: QueryCall,
         completion: Completion,
-    ) -> Result<IamAnswer, AuditFailure> {
+    ) -> Result<QueryReply, AuditFailure> {
         let QueryCall {
             action,
             params,
@@ -132,11 +134,12 @@ impl Service {
         };
         let mut audit = ChangeAudit::new(&self.outbox, &completion, event_id, &draft);
         let stale = origin.stale.as_ref().zip(self.stale_reads.as_ref());
-        let mut answer = match stale.and_then(|(mark, reads)| reads.decide_iam(mark, &call, &view))
-        {
-            Some(answer) => answer,
+        let decided = match stale.and_then(|(mark, reads)| reads.decide_iam(mark, &call, &view)) {
+            Some(answer) => answer.map(|answer| (answer, None)),
             None => self.decider.decide_iam(&call, view, &mut audit).await,
         };
+        let changed_in = decided.as_ref().ok().and_then(|(_, epoch)| epoch.clone());
+        let mut answer = decided.map(|(answer, _)| answer);
         let change = audit.finish();
         // The records are in the nodes' logs, and not in the state that calls are decided on.
         if action == Action::LookupEvents && answer.is_ok() {
@@ -154,8 +157,16 @@ impl Service {
         self.conclude(begin(parameters), elements, error.as_ref(), change)
             .await?;
         trace.end_span("record");
+        let mut is_replicated = None;
+        if let Some(epoch) = changed_in {
+            let safety = self.decider.group.confirm_identity_change(&epoch).await;
+            is_replicated = Some(safety == IdentitySafety::Safe);
+        }
         let error = error.map(|error| error.code);
         self.answered((action.service(), action.name()), &origin, error, trace);
-        Ok(answer)
+        Ok(QueryReply {
+            answer,
+            is_replicated,
+        })
     }
 }

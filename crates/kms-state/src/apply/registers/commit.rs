@@ -51,6 +51,7 @@ fn adopt(state: &mut State, index: u64, mut register: Register, record: &Control
     register.committed = Some(record.clone());
     register.sequence = index;
     state.follow_record(&register, &record);
+    state.follow_takeover(&record);
     state.put_register(record.key, register);
 }
 

@@ -144,6 +144,16 @@ pub(in crate::apply) fn propose_promotions(
     Outcome::PromotionsProposed(each.collect())
 }
 
+/// Rule 21: the same, and notes the former primary of each key.
+pub(in crate::apply) fn propose_takeovers(state: &mut State, records: &[ControlRecord]) -> Outcome {
+    let each = records.iter().map(|record| {
+        propose_promotion(state, record)?;
+        state.record_takeover(record);
+        Ok(())
+    });
+    Outcome::PromotionsProposed(each.collect())
+}
+
 /// A Region that holds the key carries on the tombstone that it wrote; one that does not gives it
 /// up once nobody holds it.
 fn check_ending(state: &State, register: &Register, record: &ControlRecord) -> Result<(), Refusal> {

@@ -55,6 +55,10 @@ impl Report {
                 view.stopped_key_ids.join(", ")
             )),
         });
+        let unconfirmed = view.identity.unconfirmed.filter(|count| *count > 0);
+        warnings.extend(unconfirmed.map(|count| {
+            format!("unconfirmed IAM changes ({count}): a promotion could lose them until more Regions have them")
+        }));
         if view.backups_configured == Some(true) {
             let without = seen
                 .views_of(&view.region)

@@ -6,24 +6,23 @@ use kms_admin::{
     access::Access,
     admin_messages::{self as messages, cost_request::Command},
     confirm::ConfirmArgs,
-    deployment::DeploymentView,
     operator::PromotedKey,
 };
 use kms_os::{say, say_err};
-use kms_recovery::merge::Sources;
 use kms_risk::identity::IdentityOutlook;
 use kms_types::{KeyId, Region};
 use serde_json::json;
-use std::{collections::BTreeMap, path::PathBuf};
+use std::collections::BTreeMap;
 
-use super::{WHY_IT_TAKES_LONG, keys_left::with_keys_left};
+use super::{
+    WHY_IT_TAKES_LONG,
+    home_keys::{HomeKeyArgs, restore_secrets},
+    identities_ahead,
+    keys_left::with_keys_left,
+};
 use crate::{
     failure::Failure,
-    kit::file::KitOpenerArgs,
-    operate::{
-        forecast::print_outlook, patience::patiently, region::recovery_key::read_seed,
-        target::Target,
-    },
+    operate::{forecast::print_outlook, patience::patiently, target::Target},
 };
 
 /// A line for each key, up to so many.
@@ -66,17 +65,14 @@ struct HowArgs {
     /// last replica.
     #[arg(long = "unsafe")]
     unsafe_promotion: bool,
+    /// Move the identity home even if a Region has newer IAM changes that cannot be taken over.
+    /// Revocations among them are undone. Implied by --unsafe.
+    #[arg(long)]
+    accept_iam_loss: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
-    /// The recovery key, needed if the lost Region is the identity home. Without it, access keys
-    /// stop working after 90 days. A local cluster uses its own.
-    #[arg(long, value_name = "FILE")]
-    recovery_key: Option<PathBuf>,
-    /// The recovery kit, instead of --recovery-key. Its keys stay on this machine.
-    #[arg(long, value_name = "FILE", conflicts_with = "recovery_key")]
-    kit: Option<PathBuf>,
     #[command(flatten)]
-    kit_opener: KitOpenerArgs,
+    home_keys: HomeKeyArgs,
     #[command(flatten)]
     access: Target,
     /// Print JSON.
@@ -101,12 +97,7 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
         return Err(Failure::PromotionUnderAwsRules);
     }
     let access = args.how.access.open()?;
-    let kit = args
-        .how
-        .kit
-        .as_ref()
-        .map(|path| args.how.kit_opener.open(path));
-    let kit = kit.transpose()?;
+    let kit = args.how.home_keys.open_kit()?;
     let lost = args.lost.as_ref().or(args.lost_argument.as_ref());
     let candidate = args
         .how
@@ -128,12 +119,15 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     let mut request = messages::RegionPromoteRequest {
         what: Some(what),
         unsafe_without_majority: args.how.unsafe_promotion,
+        accept_iam_loss: args.how.accept_iam_loss,
         ..messages::RegionPromoteRequest::default()
     };
     let command = Command::RegionPromote(request.clone());
     request.confirmation = args.how.confirm.of_command(&mut client, command).await?;
-    if let Some(path) = &args.how.recovery_key {
-        request.recovery_key = read_seed(path)?.to_vec();
+    request.recovery_key = args.how.home_keys.recovery_key()?;
+    if !args.how.accept_iam_loss && !args.how.unsafe_promotion {
+        request.identities_ahead =
+            identities_ahead::find(&access, &mut client, args.key, lost).await?;
     }
     let node = client.clone();
     let promotion = client.region_promote(request);
@@ -144,19 +138,11 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
         }
         None => patiently(promotion, WHY_IT_TAKES_LONG).await?,
     };
-    let restored = async {
-        let Some(kit) = &kit else { return Ok(()) };
-        // After the promotion, which must not wait for the right kit to be found.
-        crate::cert::trust::check_online(&kit.authority, &DeploymentView::of(&mut client).await?)?;
-        let promoted = kit.read_region(&mut client).await?;
-        if promoted.state().is_identity_home() {
-            let secrets = Sources(vec![&promoted]).access_secrets(&kit.backup_keys()?);
-            let report = kit.restore_secrets(&mut client, &secrets).await?;
-            report.inspect(|report| reply.access_keys.clone_from(report));
-        }
-        Ok::<_, Failure>(())
-    }
-    .await;
+    let restored = restore_secrets(kit.as_ref(), &mut client).await;
+    let restored = restored.map(|report| report.into_iter().for_each(|it| reply.access_keys = it));
+    let status = client.status(messages::StatusRequest::default()).await.ok();
+    let identity_key = status.as_ref().and_then(identities_ahead::identity_key);
+    let identity_key = identity_key.map(|key| key.to_string());
     let keys: Vec<PromotedKey> = reply.keys.into_iter().map(PromotedKey::from).collect();
     let elsewhere = reply
         .keys_elsewhere
@@ -164,8 +150,12 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     let answer =
         json!({ "keys": keys, "access_keys": reply.access_keys, "keys_elsewhere": elsewhere });
     say::answer(args.how.json, &answer, || {
-        print_keys(&keys, &reply.access_keys)
+        print_keys(&keys, identity_key.as_ref(), &reply.access_keys)
     });
+    let is_home = |it: &PromotedKey| it.promoted && Some(&it.key) == identity_key.as_ref();
+    if let Some(status) = status.filter(|_| keys.iter().any(is_home)) {
+        identities_ahead::warn_of_silent_regions(&status, lost);
+    }
     if elsewhere.is_none() && args.key.is_none() {
         say_err!(
             "warning: this node's release does not check for keys that have no replica here. \
@@ -179,10 +169,12 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
              command with `--to {region}` to promote {count} of them."
         );
     }
-    if let Some(lost) = lost
+    // If the identity key was refused, its result has said what to do.
+    let is_refused = |it: &PromotedKey| !it.promoted && Some(&it.key) == identity_key.as_ref();
+    if let Some(lost) = lost.filter(|_| !keys.iter().any(is_refused))
         && let Err(why) = check_identity_home(&mut client, access, lost).await
     {
-        if kit.is_some() || args.how.recovery_key.is_some() {
+        if args.how.home_keys.is_given() {
             return Err(Failure::Description(why));
         }
         say_err!("warning: {why}.");
@@ -230,14 +222,14 @@ fn default_candidate(access: &Access, lost: Option<&Region>) -> Option<Region> {
     regions.find(|region| Some(*region) != lost).cloned()
 }
 
-fn print_keys(keys: &[PromotedKey], access_keys: &str) {
+fn print_keys(keys: &[PromotedKey], identity_key: Option<&String>, access_keys: &str) {
     match keys.len() {
         0..=MOST_LINES => keys.iter().for_each(print_key),
         _ => {
-            // A failback needs this id.
+            // Below feature level 8, a failback needs this id.
             let identity = keys
                 .iter()
-                .filter(|it| it.promoted && it.detail.contains("identity key"));
+                .filter(|it| it.promoted && Some(&it.key) == identity_key);
             identity.for_each(print_key);
             print_failures(keys);
         }

@@ -1,0 +1,120 @@
+//! Decides, without I/O, which keys a failback can move now.
+
+use kms_admin::admin_messages::{FailbackStage, RegisterView};
+use kms_types::Region;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct FailbackPlan {
+    /// Whether any Region has recorded a promotion away from the target, even one that is undone.
+    pub(super) has_record: bool,
+    /// The keys to promote now, by their present primary.
+    pub(super) ready: BTreeMap<Region, Vec<String>>,
+    pub(super) skipped: BTreeMap<String, SkipReason>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum SkipReason {
+    /// The target and the holder differ, or material is on its way. Waiting helps.
+    Behind,
+    /// The target is not a member of the key.
+    Evicted,
+}
+
+impl FailbackPlan {
+    /// `known` are the registers of `to`, and `holders` those of the other data Regions.
+    pub(super) fn new(
+        to: &Region,
+        known: &[RegisterView],
+        holders: &BTreeMap<Region, Vec<RegisterView>>,
+    ) -> Self {
+        let versions = BTreeMap::from_iter(known.iter().map(|it| (&it.key, &it.committed)));
+        let mut plan = Self::default();
+        for (holder, registers) in holders {
+            for register in registers {
+                let Some(takeover) = register
+                    .takeover
+                    .as_ref()
+                    .filter(|it| it.from == to.as_str())
+                else {
+                    continue;
+                };
+                plan.has_record = true;
+                let key = register.key.clone();
+                // A Region that has missed the promotion would report itself as the primary.
+                let is_current = versions.get(&key) == Some(&&register.committed);
+                match takeover.stage() {
+                    FailbackStage::Returned => {}
+                    FailbackStage::Ready if is_current => {
+                        plan.ready.entry(holder.clone()).or_default().push(key);
+                    }
+                    FailbackStage::Evicted => drop(plan.skipped.insert(key, SkipReason::Evicted)),
+                    FailbackStage::Ready
+                    | FailbackStage::Installing
+                    | FailbackStage::Unspecified => {
+                        plan.skipped.insert(key, SkipReason::Behind);
+                    }
+                }
+            }
+        }
+        plan
+    }
+
+    /// Returns `true` if no skipped key is worth waiting for.
+    pub(super) fn is_finished(&self) -> bool {
+        self.skipped.values().all(|it| *it != SkipReason::Behind)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use FailbackStage::{Evicted, Installing, Ready, Returned};
+    use kms_admin::admin_messages::TakeoverView;
+
+    fn register(key: &str, version: &str, taken: Option<(&str, FailbackStage)>) -> RegisterView {
+        RegisterView {
+            key: key.into(),
+            committed: version.into(),
+            takeover: taken.map(|(from, stage)| TakeoverView {
+                from: from.into(),
+                stage: stage.into(),
+            }),
+            ..RegisterView::default()
+        }
+    }
+
+    fn plan(taken: Vec<RegisterView>) -> FailbackPlan {
+        let known = Vec::from_iter(taken.iter().map(|it| register(&it.key, "2", None)));
+        let holders = BTreeMap::from([("eu-west-1".parse().unwrap(), taken)]);
+        FailbackPlan::new(&"us-east-1".parse().unwrap(), &known, &holders)
+    }
+
+    #[test]
+    fn only_keys_that_were_taken_from_the_target_and_that_it_has_caught_up_with_are_moved() {
+        let plan = plan(vec![
+            register("ready", "2", Some(("us-east-1", Ready))),
+            register("newer", "3", Some(("us-east-1", Ready))),
+            register("rotating", "2", Some(("us-east-1", Installing))),
+            register("evicted", "2", Some(("us-east-1", Evicted))),
+            register("back", "2", Some(("us-east-1", Returned))),
+            register("of a third Region", "2", Some(("ap-south-1", Ready))),
+            register("always there", "2", None),
+        ]);
+        assert_eq!(Vec::from_iter(plan.ready.values().flatten()), ["ready"]);
+        let skipped = [
+            ("evicted".into(), SkipReason::Evicted),
+            ("newer".into(), SkipReason::Behind),
+            ("rotating".into(), SkipReason::Behind),
+        ];
+        assert_eq!(plan.skipped, skipped.into());
+        assert!(!plan.is_finished());
+    }
+
+    #[test]
+    fn a_finished_failback_differs_from_one_without_a_record() {
+        let finished = plan(vec![register("a", "2", Some(("us-east-1", Returned)))]);
+        assert!(finished.has_record && finished.is_finished() && finished.ready.is_empty());
+        assert!(!plan(vec![register("a", "2", Some(("ap-south-1", Ready)))]).has_record);
+    }
+}
