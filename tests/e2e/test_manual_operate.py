@@ -131,8 +131,13 @@ def test_a_lost_region_is_replaced_and_evicted(shell):
     wait_until(lambda: all(kms.members(key, EU) == [EU] for key in keys), "both keys have one member")
 
 
-# The two ways to fail back are alternatives, so each follows a failover of its own.
-@runs(PROMOTE_REGION, f"{FAILOVER}#Fail back:meridian", PROMOTE_REGION, f"{FAILOVER}#Fail back:aws", blocks=4)
+# The three ways to fail back are alternatives, so each follows a failover of its own.
+@runs(
+    *(PROMOTE_REGION, f"{FAILOVER}#Fail back"),
+    *(PROMOTE_REGION, f"{FAILOVER}#Fail back by hand:meridian"),
+    *(PROMOTE_REGION, f"{FAILOVER}#Fail back by hand:aws"),
+    blocks=6,
+)
 def test_keys_and_the_identity_home_fail_back(shell):
     site = Deployment.generate(shell, {US: 1, EU: 1, WITNESS: 1}).found()
     shell.run("cp authority/recovery.kit .")
@@ -140,7 +145,8 @@ def test_keys_and_the_identity_home_fail_back(shell):
     ciphertext = site.encrypt(key)
     in_eu = f"--region {EU} --endpoint-url {site.endpoint(EU)}"
 
-    for user, last_command, primary_of_other in (("ann", "region promote", US), ("bob", "key promote", EU)):
+    ways = (("amy", "region failback", EU), ("ann", "region promote", US), ("bob", "key promote", EU))
+    for user, last_command, primary_of_other in ways:
         other = site.create_key(EU, US)
         site.stop(US)
         promoted = shell.paste_through("region promote")

@@ -1,0 +1,136 @@
+"""IAM revocations survive a promotion, and a failback returns exactly what the promotion took."""
+
+import pytest
+
+from harness import settled
+from harness.cluster import wait_until
+from harness.production import EAST, SOUTH, WEST, WITNESS, Production, outcome, until
+
+THREE = {EAST: 1, WEST: 1, SOUTH: 1}
+
+
+def replication(response):
+    return response["ResponseMetadata"]["HTTPHeaders"]["x-meridian-replication"]
+
+
+def primary(site, key, region):
+    described = site.kms(region).describe_key(KeyId=key)["KeyMetadata"]
+    return described["MultiRegionConfiguration"]["PrimaryKey"]["Region"]
+
+
+def revoke_without_west_and_lose_the_home(site, before=lambda: None):
+    """Returns a deleted access key and one without permissions. Only SOUTH knows of either."""
+    (ann, deleted), (bob, denied) = site.create_user(EAST), site.create_user(EAST)
+    before()
+    site.kill(WEST)
+    iam = site.client("iam", EAST)
+    iam.delete_access_key(UserName=ann, AccessKeyId=deleted[0])
+    iam.delete_user_policy(UserName=bob, PolicyName="kms")
+    iam.create_user(UserName="new")
+    until("ok", site.client("iam", SOUTH).get_user, UserName="new")
+    site.kill(EAST)
+    site.start(*site.of(WEST))
+    return deleted, denied
+
+
+def assert_revoked(site, deleted, denied):
+    until("ok", site.client("iam", WEST).create_user, UserName="later")
+    until("ok", site.client("iam", SOUTH).get_user, UserName="later")
+    for region in (WEST, SOUTH):
+        assert outcome(site.kms(region, deleted).list_keys) == "UnrecognizedClientException"
+        assert outcome(site.kms(region, denied).list_keys) == "AccessDeniedException"
+        assert outcome(site.client("iam", region).get_user, UserName="new") == "ok"
+
+
+def test_a_region_that_was_behind_is_promoted_with_the_revocations_of_a_survivor(binary, tmp_path):
+    with Production(tmp_path, THREE, scheduled_backups=False) as site:
+        revoked = revoke_without_west_and_lose_the_home(site)
+        site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
+        assert_revoked(site, *revoked)
+        assert "never received" not in site.alarms()
+
+
+def test_the_changes_of_an_isolated_home_are_declined_only_with_the_flag(binary, tmp_path):
+    with Production(tmp_path, THREE, scheduled_backups=False) as site:
+        key = site.create_key(EAST, WEST)
+        deleted, _ = revoke_without_west_and_lose_the_home(
+            site, before=lambda: site.run("region", "isolate", EAST, "--in", WEST)
+        )
+        promote = ["region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit]
+        said = site.fails(*promote)
+        assert f"reported by {SOUTH}" in said and f"No response from {EAST}" in said and "--accept-iam-loss" in said
+        assert primary(site, key, WEST) == WEST
+        assert outcome(site.client("iam", WEST).create_user, UserName="early") == "ServiceUnavailable"
+
+        site.run(*promote, "--accept-iam-loss")
+        assert outcome(site.kms(WEST, deleted).list_keys) == "ok"
+        wait_until(lambda: "never received" in str(site.view(SOUTH)["alarms"]), "the loss is an alarm")
+
+
+@pytest.mark.parametrize("limited", [[SOUTH], [EAST, WEST, SOUTH]], ids=["responder", "all"])
+def test_below_level_8_the_identity_key_stays_until_the_region_that_is_ahead_is_promoted(binary, tmp_path, limited):
+    site = Production(tmp_path, THREE, scheduled_backups=False)
+    for node in site.of(*limited):
+        node.config.write_text(node.config.read_text() + "\n[local]\nknows_level = 7\n")
+    with site:
+        key = site.create_key(EAST, WEST)
+        assert replication(site.client("iam", EAST).create_user(UserName="first")) == "unconfirmed"
+        deleted, denied = revoke_without_west_and_lose_the_home(site)
+        assert f"reported by {SOUTH}" in site.fails("region", "promote", "--lost", EAST, "--to", WEST)
+        # A candidate of an earlier release cannot leave one key out.
+        assert primary(site, key, WEST) == (EAST if WEST in limited else WEST)
+        site.run("region", "promote", "--lost", EAST, "--to", SOUTH, "--kit", site.kit)
+        until("UnrecognizedClientException", site.kms(WEST, deleted).list_keys)
+        assert outcome(site.kms(WEST, denied).list_keys) == "AccessDeniedException"
+
+        site.start(*site.of(EAST))
+        assert "To fail back by hand" in site.fails("region", "failback", "--to", EAST)
+
+
+@pytest.fixture
+def site(binary, tmp_path):
+    with Production(tmp_path, scheduled_backups=False) as site:
+        yield site
+
+
+def test_the_header_the_status_and_the_metric_show_changes_that_are_not_safe(site):
+    iam, [home] = site.client("iam", EAST), site.of(EAST)
+
+    def unconfirmed():
+        metrics = settled.scrape(settled.WatchedNode(EAST, f"{home.host}:8102", home.directory))
+        return site.view(EAST)["identity"]["unconfirmed"], metrics["meridian_iam_changes_unconfirmed"]
+
+    names = (f"user-{n}" for n in range(1000))
+    wait_until(lambda: replication(iam.create_user(UserName=next(names))) == "safe", "a change is safe")
+    assert "x-meridian-replication" not in iam.list_users()["ResponseMetadata"]["HTTPHeaders"]
+    site.kill(WEST)
+    for _ in range(2):
+        assert replication(iam.create_user(UserName=next(names))) == "unconfirmed"
+    assert unconfirmed() == (2, 2)
+    assert "unconfirmed IAM changes (2)" in site.run("status", check=False).stdout
+    site.start(*site.of(WEST))
+    wait_until(lambda: unconfirmed() == (0, 0), "the Region that returned has confirmed them")
+
+
+def test_a_failback_returns_the_taken_keys_and_the_home_and_names_what_it_skips(site):
+    taken, evicted, own = site.create_key(EAST, WEST), site.create_key(EAST, WEST), site.create_key(WEST, EAST)
+    user, access_key = site.create_user(EAST)
+    failback = ["region", "failback", "--to", EAST, "--kit", site.kit]
+    assert "To fail back by hand" in site.fails(*failback)
+    site.kill(EAST)
+    site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
+    site.run("region", "evict", EAST, "--key", evicted, "--in", WEST, "--confirm", EAST)
+    site.client("iam", WEST).delete_access_key(UserName=user, AccessKeyId=access_key[0])
+    assert "does not serve" in site.fails(*failback, "--wait", "1s")
+
+    site.start(*site.of(EAST), wait=False)
+    assert f"{evicted} skipped: {EAST} has no replica" in site.fails(*failback)
+    assert [primary(site, key, WEST) for key in (taken, evicted, own)] == [EAST, WEST, WEST]
+    assert outcome(site.kms(EAST, access_key).list_keys) == "UnrecognizedClientException"
+    site.create_user(EAST)
+
+    site.replicate(evicted, WEST, EAST)
+    assert site.json(*failback)["returned"] == [{"key": evicted, "from": WEST}]
+    assert site.run(*failback).stdout.startswith("0 keys returned")
+    assert "To fail back by hand" in site.fails("region", "failback", "--to", WEST)
+    assert "not a data Region" in site.fails("region", "failback", "--to", WITNESS)
