@@ -58,7 +58,7 @@ def test_the_changes_of_an_isolated_home_are_declined_only_with_the_flag(binary,
         )
         promote = ["region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit]
         said = site.fails(*promote)
-        assert f"reported by {SOUTH}" in said and f"No response from {EAST}" in said and "--accept-iam-loss" in said
+        assert f"{SOUTH} may have newer" in said and f"No response from {EAST}" in said and "--accept-iam-loss" in said
         assert primary(site, key, WEST) == WEST
         assert outcome(site.client("iam", WEST).create_user, UserName="early") == "ServiceUnavailable"
 
@@ -76,7 +76,7 @@ def test_below_level_8_the_identity_key_stays_until_the_region_that_is_ahead_is_
         key = site.create_key(EAST, WEST)
         assert replication(site.client("iam", EAST).create_user(UserName="first")) == "unconfirmed"
         deleted, denied = revoke_without_west_and_lose_the_home(site)
-        assert f"reported by {SOUTH}" in site.fails("region", "promote", "--lost", EAST, "--to", WEST)
+        assert f"{SOUTH} may have newer" in site.fails("region", "promote", "--lost", EAST, "--to", WEST)
         # A candidate of an earlier release cannot leave one key out.
         assert primary(site, key, WEST) == (EAST if WEST in limited else WEST)
         site.run("region", "promote", "--lost", EAST, "--to", SOUTH, "--kit", site.kit)

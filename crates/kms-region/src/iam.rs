@@ -111,7 +111,7 @@ impl IdentitySync {
         if std::mem::take(&mut self.has_news) || self.newest > *cx.state.identity().position() {
             self.fetching_until = self.next_pull;
         }
-        send_pull(cx, home);
+        send_pull(cx, home, cx.state.identity().incoming());
     }
 
     fn propose(&mut self, cx: &mut Context, command: Command) {
@@ -172,7 +172,10 @@ impl IdentitySync {
         newest: Position,
         proof: Option<Box<IdentityProof>>,
     ) {
-        if followed_home(cx) != Some(from) {
+        let is_valid = entries
+            .iter()
+            .all(|entry| is_in_known_epoch(cx, &entry.position));
+        if followed_home(cx) != Some(from) || !is_valid {
             return;
         }
         self.end_fetch(cx);
@@ -206,7 +209,10 @@ impl IdentitySync {
 
     pub(crate) fn on_part(&mut self, cx: &mut Context, from: &Region, copy: IdentityCopy) {
         // An unsigned part must not complete a copy that a relay has begun.
-        if followed_home(cx) == Some(from) && !signs_for(cx, from) {
+        if followed_home(cx) == Some(from)
+            && !signs_for(cx, from)
+            && is_in_known_epoch(cx, &copy.position)
+        {
             self.end_fetch(cx);
             self.newest = self.newest.clone().max(copy.position.clone());
             self.propose(cx, Command::ReplaceIdentity(Box::new(copy)));
@@ -225,6 +231,10 @@ impl IdentitySync {
         };
         if home == from {
             self.end_fetch(cx);
+            // A part that does not fit would discard the unfinished copy.
+            if copy.part != 0 && !is_next_part(cx, &copy) {
+                return;
+            }
         } else if self.proposed || !self.relays.accept(cx, from, &copy, &proof) {
             return;
         }
@@ -256,10 +266,18 @@ pub(crate) fn signs_for(cx: &Context, peer: &Region) -> bool {
         && level.is_some_and(|level| level.min(cx.state.level()) >= Level::SIGNED_IDENTITIES)
 }
 
-fn send_pull(cx: &mut Context, to: &Region) {
-    let identity = cx.state.identity();
-    let position = identity.position().clone();
-    let copy = identity.incoming();
+/// No later home could replace records whose epoch a stolen home has invented.
+fn is_in_known_epoch(cx: &Context, position: &Position) -> bool {
+    position.epoch.as_ref() <= cx.state.identity_record().map(|it| &it.version.epoch)
+}
+
+fn is_next_part(cx: &Context, copy: &IdentityCopy) -> bool {
+    cx.state.identity().incoming() == Some((copy.position.clone(), copy.part))
+}
+
+/// `copy` is the unfinished copy to continue, and its next part.
+fn send_pull(cx: &mut Context, to: &Region, copy: Option<(Position, u32)>) {
+    let position = cx.state.identity().position().clone();
     let message = match signs_for(cx, to) {
         true => Message::SignedIdentityPull {
             position,

@@ -290,11 +290,11 @@ pub enum KeyResult {
     Refused(String),
     /// The identity key stays, because IAM changes would be lost (rule 19).
     #[error(
-        "this is the identity key, and newer IAM changes that cannot be taken here are reported by {}",
+        "this is the identity key, and {} may have newer IAM changes that cannot be taken here",
         names(ahead)
     )]
     IdentitiesBehind {
-        /// The Regions that claim to be ahead. Nothing proves that.
+        /// The Regions that claim to be ahead, without proof, and in a failback a silent home.
         ahead: Vec<Region>,
         /// The data Regions that did not respond.
         silent: Vec<Region>,
@@ -422,6 +422,15 @@ pub enum Alarm {
         /// The new epoch.
         epoch: Epoch,
     },
+    /// Regions that send messages did not respond to a candidate for the identity key (rule 19).
+    #[error(
+        "the identity home moves here without a response from {}, whose IAM changes were not checked",
+        names(regions)
+    )]
+    IdentitiesUnchecked {
+        /// The Regions.
+        regions: Vec<Region>,
+    },
 }
 
 impl Alarm {
@@ -439,6 +448,7 @@ impl Alarm {
             Self::KeyLost { .. } => "key-lost",
             Self::ForcedDirectory { .. } => "forced-directory",
             Self::UnsafePromotion { .. } => "unsafe-promotion",
+            Self::IdentitiesUnchecked { .. } => "identities-unchecked",
         }
     }
 }

@@ -110,14 +110,14 @@ fn options(request: &pb::RegionPromoteRequest) -> Reply<PromoteOptions> {
     })
 }
 
-/// Describes the last promotion that moved the key here, unless a third Region has it by now.
+/// Describes the last promotion that moved the key here.
 pub(super) fn takeover_view(state: &State, key: &KeyId) -> Option<pb::TakeoverView> {
     let takeover = state.takeover(key)?;
     let record = state.committed(key)?;
-    let stage = if takeover.is_returned {
+    let stage = if takeover.is_returned || record.primary == takeover.from {
         pb::FailbackStage::Returned
     } else if state.region() != Some(&record.primary) {
-        return None;
+        pb::FailbackStage::MovedOn
     } else if !record.is_member(&takeover.from) {
         pb::FailbackStage::Evicted
     } else if record.is_active_member(&takeover.from) && record.staged().is_none() {

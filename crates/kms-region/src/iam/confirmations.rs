@@ -58,7 +58,10 @@ impl Confirmations {
                 known.unreachable.insert(region.clone());
             }
             let is_below = peer.level.map(|level| level < Level::SIGNED_IDENTITIES);
-            if is_below.unwrap_or_else(|| logged.below_level.contains(region)) {
+            // Only a confirmation shows the level of a Region that this leader has not heard.
+            if is_below.unwrap_or_else(|| {
+                !logged.stored.contains_key(&id) || logged.below_level.contains(region)
+            }) {
                 known.below_level.insert(region.clone());
             }
         }

@@ -5,7 +5,7 @@ use kms_state::{IdentityCopy, IdentityProof, Outcome};
 use kms_types::{Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{send_pull, signs_for};
+use super::{is_next_part, send_pull, signs_for};
 use crate::context::Context;
 
 /// The state holds one unfinished copy, so one relay is used at a time.
@@ -36,7 +36,7 @@ impl Relays {
         if let Some(transfer) = &mut self.transfer {
             if cx.now >= transfer.next_pull {
                 transfer.next_pull = cx.now.plus_millis(cx.config.pull_ms);
-                send_pull(cx, &transfer.from);
+                send_pull(cx, &transfer.from, cx.state.identity().incoming());
             }
             return;
         }
@@ -64,7 +64,8 @@ impl Relays {
             }
             if cx.now >= *next {
                 *next = cx.now.plus_millis(cx.config.silence_ms);
-                send_pull(cx, &peer);
+                // No relay continues the copy of another, for whose parts it would be blamed.
+                send_pull(cx, &peer, None);
                 self.asked.insert(peer);
             }
         }
@@ -86,14 +87,12 @@ impl Relays {
         copy: &IdentityCopy,
         proof: &IdentityProof,
     ) -> bool {
-        let identity = cx.state.identity();
-        let is_next = identity.incoming() == Some((copy.position.clone(), copy.part));
         let is_expected = match &self.transfer {
-            Some(transfer) => transfer.from == *from && is_next,
-            None => self.asked.remove(from) && (copy.part == 0 || is_next),
+            Some(transfer) => transfer.from == *from && is_next_part(cx, copy),
+            None => copy.part == 0 && self.asked.remove(from),
         };
         let is_useful = is_expected
-            && copy.position > *identity.position()
+            && copy.position > *cx.state.identity().position()
             && (cx.state.rules()).accepts_identity_copy(cx.state.is_signed_by_home(proof));
         if is_useful {
             self.transfer = Some(Transfer {

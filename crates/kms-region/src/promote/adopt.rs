@@ -26,7 +26,8 @@ impl Promotions {
         }
         let promotion = self.running.get_mut(key)?;
         match promotion.identity_readiness(cx, key) {
-            IdentityReadiness::Ready => {}
+            IdentityReadiness::Ready(regions) if regions.is_empty() => {}
+            IdentityReadiness::Ready(regions) => cx.alarm(Alarm::IdentitiesUnchecked { regions }),
             IdentityReadiness::Waiting => return None,
             IdentityReadiness::Refused(result) => {
                 self.finish(cx, key, result);

@@ -17,6 +17,7 @@ pub(super) struct IdentityCatchUp {
     /// The Region that the operator has declared lost.
     lost: Option<Region>,
     accepts_loss: bool,
+    is_failback: bool,
     claims: BTreeMap<Region, IdentityClaim>,
     wait: Option<CatchUpWait>,
 }
@@ -31,7 +32,8 @@ struct CatchUpWait {
 
 /// Whether a candidate with enough promises may propose its record.
 pub(super) enum IdentityReadiness {
-    Ready,
+    /// With the Regions that are alive, and yet have not reported their records.
+    Ready(Vec<Region>),
     Waiting,
     Refused(KeyResult),
 }
@@ -69,7 +71,7 @@ impl Promotion {
             && cx.state.level() >= Level::SIGNED_IDENTITIES
             && cx.state.rules().awaits_newer_identities();
         let Some(promises) = self.ballot.promises().filter(|_| applies) else {
-            return IdentityReadiness::Ready;
+            return IdentityReadiness::Ready(Vec::new());
         };
         // Proofs are checked against the committed home, so that record must be learned first. It
         // also ends a former home's attempt to take the key back.
@@ -83,10 +85,10 @@ impl Promotion {
                 )),
             };
         }
-        // Without an operator, only the home takes its own key back. Nobody is ahead of it, and a
-        // false claim must not block IAM.
+        // Without an operator, only the home takes its own key back, and a false claim must not
+        // block IAM. Others are ahead of it only after a restore, whose loss was accepted.
         if self.request.is_none() {
-            return IdentityReadiness::Ready;
+            return IdentityReadiness::Ready(Vec::new());
         }
         let catch_up = &mut self.identities;
         let mut silent = cx.others_without(|it| promises.has_answer_of(it));
@@ -95,14 +97,20 @@ impl Promotion {
         if silent.iter().any(is_awaited) {
             return IdentityReadiness::Waiting;
         }
-        let ahead = Vec::from_iter(catch_up.ahead(cx).map(|(region, _)| region.clone()));
         if !catch_up.sources(cx).is_empty() && catch_up.is_progressing(cx) {
-            IdentityReadiness::Waiting
-        } else if ahead.is_empty() || catch_up.accepts_loss {
-            IdentityReadiness::Ready
-        } else {
-            IdentityReadiness::Refused(KeyResult::IdentitiesBehind { ahead, silent })
+            return IdentityReadiness::Waiting;
         }
+        let mut ahead = Vec::from_iter(catch_up.ahead(cx).map(|(region, _)| region.clone()));
+        // In a failback the home runs, and may have any number of changes that no one else has.
+        let home = cx.state.identity_record().map(|record| &record.primary);
+        let unheard =
+            home.filter(|home| catch_up.is_failback && !catch_up.claims.contains_key(home));
+        ahead.extend(unheard.cloned());
+        if !ahead.is_empty() && !catch_up.accepts_loss {
+            return IdentityReadiness::Refused(KeyResult::IdentitiesBehind { ahead, silent });
+        }
+        silent.retain(|region| is_alive(cx, promises, region));
+        IdentityReadiness::Ready(silent)
     }
 }
 
@@ -110,6 +118,7 @@ impl IdentityCatchUp {
     pub(super) fn set_terms(&mut self, terms: &Terms) {
         self.lost.clone_from(&terms.lost);
         self.accepts_loss = terms.accepts_iam_loss;
+        self.is_failback = terms.is_failback;
     }
 
     fn ahead(&self, cx: &Context) -> impl Iterator<Item = (&Region, &IdentityClaim)> {
@@ -127,7 +136,8 @@ impl IdentityCatchUp {
     /// A majority has every safe change. Waiting for the others saves the rest, and is short for
     /// those that are lost or silent, which would otherwise delay every failover.
     fn is_awaited(&self, cx: &Context, asked: &Promises<PromiseAnswer>, region: &Region) -> bool {
-        let limit_ms = match self.lost.as_ref() == Some(region) || cx.is_silent(region) {
+        let is_gone = self.lost.as_ref() == Some(region) || cx.is_silent(region);
+        let limit_ms = match is_gone && !is_alive(cx, asked, region) {
             true => cx.config.resend_ms,
             false => cx.config.silence_ms,
         };
@@ -146,7 +156,14 @@ impl IdentityCatchUp {
             wait.progress = progress;
             wait.progressed = cx.now;
         }
-        cx.now.millis_since(wait.progressed) < cx.config.majority_ms
+        // Less than `reclaim_ms`, or a running home would take its key back during a false claim.
+        cx.now.millis_since(wait.progressed) < 2 * cx.config.silence_ms
             && cx.now.millis_since(wait.began) < MAX_CATCH_UP_MS
     }
+}
+
+/// Returns `true` if any message has come from `region` since it was asked for its promise.
+fn is_alive(cx: &Context, asked: &Promises<PromiseAnswer>, region: &Region) -> bool {
+    let last_heard = cx.peers.get(region).and_then(|peer| peer.last_heard);
+    last_heard > Some(asked.asked_since)
 }

@@ -1,6 +1,6 @@
 //! Rules 19 and 20: IAM changes survive the loss of their home.
 
-use kms_region::{Force, Input, KeyResult, Message, PromoteOptions, PromoteScope};
+use kms_region::{Alarm, Force, Input, KeyResult, Message, PromoteOptions, PromoteScope};
 use kms_state::{Command, DirectoryChange, IdentitySafety, iam::identity_key_id};
 use kms_types::{DeploymentId, Epoch, KeyId};
 
@@ -313,4 +313,109 @@ fn nothing_is_called_safe_beside_a_region_of_an_earlier_level() {
     world.settle(5_000);
     assert!(world.state("c").identity_proof().is_some());
     assert_eq!(safety(&world, "a"), IdentitySafety::Safe);
+}
+
+#[test]
+fn a_failback_leaves_the_identity_key_with_a_home_that_the_candidate_cannot_reach() {
+    let mut world = World::with_identity(&["a", "b", "w"]);
+    world.cut_off("b");
+    put(&mut world, "a", "ann", "revoked");
+    world.net.clear();
+    world.cut = [("a", "b"), ("b", "a")]
+        .map(|(from, to)| (region(from), region(to)))
+        .into();
+    let input = Input::Promote {
+        scope: PromoteScope::AllOf(region("a")),
+        force: Force::Safe,
+        options: PromoteOptions {
+            failback: Some(vec![identity_key()]),
+            ..PromoteOptions::default()
+        },
+        request: 1,
+    };
+    world.input(&region("b"), Some(input));
+    world.settle(5_000);
+    let result = &world.reports[&1][&identity_key()];
+    assert!(
+        matches!(result, KeyResult::IdentitiesBehind { .. }),
+        "{result}"
+    );
+}
+
+#[test]
+fn a_region_that_is_heard_and_does_not_respond_to_the_candidate_is_an_alarm() {
+    let mut world = World::with_identity(&["a", "b", "c", "d", "e"]);
+    world.cut.insert((region("b"), region("e")));
+    assert!(matches!(
+        promote_safely(&mut world, "b"),
+        KeyResult::Promoted { .. }
+    ));
+    let regions = vec![region("e")];
+    assert_eq!(
+        world.alarms,
+        [(region("b"), Alarm::IdentitiesUnchecked { regions })]
+    );
+}
+
+#[test]
+fn changes_of_an_epoch_that_a_stolen_home_has_invented_are_not_followed() {
+    let mut world = World::with_identity(&["a", "b", "c"]);
+    world.settle(2_000);
+    put(&mut world, "a", "ann", "thief");
+    let mut forged = 0;
+    for _ in 0..20 {
+        for mut parcel in std::mem::take(&mut world.net) {
+            if let Message::SignedIdentityChanges { entries, .. } = &mut parcel.2 {
+                for epoch in entries.iter_mut().flat_map(|it| &mut it.position.epoch) {
+                    epoch.counter = u64::MAX;
+                    forged += 1;
+                }
+            }
+            world.deliver(parcel);
+        }
+        world.pass(50);
+    }
+    assert!(forged > 0);
+    assert_eq!(document(&world, "c", "ann"), None);
+}
+
+#[test]
+fn a_relay_that_begins_a_false_copy_does_not_keep_an_honest_one_out() {
+    let mut world = World::with_identity(&["a", "b", "c", "d"]);
+    world.cut_off("b");
+    for n in 0..600 {
+        put(&mut world, "a", &format!("user-{n}"), "new");
+    }
+    world.settle(3_000);
+    world.stop("a");
+    world.heal();
+    let mut forged = 0;
+    for _ in 0..400 {
+        for mut parcel in std::mem::take(&mut world.net) {
+            match &mut parcel.2 {
+                Message::SignedIdentityPart { copy, .. } if parcel.0 == region("c") => {
+                    copy.parts += 1;
+                    forged += 1;
+                    if copy.part > 0 {
+                        continue;
+                    }
+                }
+                _ => {}
+            }
+            world.deliver(parcel);
+        }
+        world.pass(50);
+    }
+    assert!(forged > 0);
+    assert_equal(&world, &["b", "d"]);
+}
+
+#[test]
+fn nothing_is_called_safe_beside_a_region_whose_level_is_unknown() {
+    let mut world = World::with_identity(&["a", "b", "c"]);
+    world.cut_off("c");
+    world.restart("a");
+    put(&mut world, "a", "ann", "revoked");
+    world.settle(5_000);
+    assert_eq!(safety(&world, "a"), IdentitySafety::Unconfirmed);
 }

@@ -108,7 +108,10 @@ impl State {
         proof: &IdentityProof,
     ) -> Result<(), Refusal> {
         let mut replaced = self.identity().clone();
-        replaced.replace(copy)?;
+        let fits = replaced.replace(copy).is_ok();
+        if copy.position <= *self.identity().position() {
+            return Err(Refusal::IdentityGap);
+        }
         let earlier = match copy.part {
             0 => 0,
             _ => self.identity().incoming_records(),
@@ -119,7 +122,8 @@ impl State {
             // This also excludes a record that is listed twice, which the digest would not show.
             && (earlier + copy.records.len()) as u64 <= proof.records
             && (replaced.incoming().is_some() || proof.describes(&replaced));
-        if !self.rules().accepts_identity_copy(is_proven) {
+        if !fits || !self.rules().accepts_identity_copy(is_proven) {
+            // The earlier parts may be the forged ones.
             self.tables.identity.discard_incoming();
             return Err(Refusal::IdentityGap);
         }

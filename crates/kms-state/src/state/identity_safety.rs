@@ -19,7 +19,8 @@ pub struct IdentityConfirmations {
     pub stored: BTreeMap<Incarnation, Position>,
     /// Regions that are silent or isolated, so that waiting for them cannot help.
     pub unreachable: BTreeSet<Region>,
-    /// Regions whose feature level lets a promotion ignore the records of others.
+    /// Regions that are not known to have the feature level. Their promotion could ignore the
+    /// records of others.
     pub below_level: BTreeSet<Region>,
 }
 
@@ -55,9 +56,20 @@ impl State {
                 || stored.is_some_and(|at| at.epoch == position.epoch && at >= position)
         };
         let may_store = |region: &Region| has_stored(region) || !known.unreachable.contains(region);
-        if is_in_every_promotion(directory, has_stored) {
+        // The others may already go by a directory that is only accepted here.
+        let directories = [
+            Some(directory),
+            self.next_directory().map(|it| &it.directory),
+        ];
+        let survives = |has_change: &dyn Fn(&Region) -> bool| {
+            directories
+                .iter()
+                .flatten()
+                .all(|it| is_in_every_promotion(it, has_change))
+        };
+        if survives(&has_stored) {
             IdentitySafety::Safe
-        } else if self.is_identity_home() && is_in_every_promotion(directory, may_store) {
+        } else if self.is_identity_home() && survives(&may_store) {
             IdentitySafety::Pending
         } else {
             IdentitySafety::Unconfirmed

@@ -49,6 +49,10 @@ pub struct FailbackArgs {
     /// How long to wait for that Region to catch up.
     #[arg(long, value_name = "DURATION", default_value = "60s")]
     wait: Span,
+    /// Return the identity home even if its newest IAM changes cannot be taken over. Revocations
+    /// among them are undone.
+    #[arg(long)]
+    accept_iam_loss: bool,
     #[command(flatten)]
     home_keys: HomeKeyArgs,
     #[command(flatten)]
@@ -177,7 +181,11 @@ impl Failback {
                 keys.retain(|key| !self.refused.contains_key(key));
                 is_finished &= keys.is_empty();
                 for keys in keys.chunks(KEYS_PER_REQUEST) {
-                    self.promote(&mut client, holder, keys).await?;
+                    let request = messages::RegionPromoteRequest {
+                        accept_iam_loss: args.accept_iam_loss,
+                        ..request(holder, keys)
+                    };
+                    self.note(holder, client.region_promote(request).await?);
                 }
             }
             if is_finished || is_late {
@@ -187,13 +195,7 @@ impl Failback {
         }
     }
 
-    async fn promote(
-        &mut self,
-        client: &mut AdminClient,
-        holder: &Region,
-        keys: &[String],
-    ) -> Result<(), Failure> {
-        let reply = client.region_promote(request(holder, keys)).await?;
+    fn note(&mut self, holder: &Region, reply: messages::RegionPromoteReply) {
         for key in reply.keys {
             match key.promoted {
                 true => drop(self.returned.insert(key.key, holder.clone())),
@@ -203,7 +205,6 @@ impl Failback {
         if !reply.access_keys.is_empty() {
             self.access_keys = reply.access_keys;
         }
-        Ok(())
     }
 
     /// Returns each key that `to` does not have back, with the reason.
@@ -227,6 +228,9 @@ impl Failback {
                 SkipReason::Evicted => {
                     format!("{to} has no replica: replicate the key there again")
                 }
+                SkipReason::MovedOn { holder, primary } => format!(
+                    "it moved to {holder}, and then to {primary}: fail back to {holder} first"
+                ),
                 SkipReason::Behind => {
                     format!("{to} has not caught up: repeat the command, or raise --wait")
                 }

@@ -10,10 +10,10 @@ use kms_admin::{
     admin_messages::{NodeStatus, PeerRegion, StatusRequest},
 };
 use kms_os::say_err;
-use kms_state::{Level, iam::identity_key_id};
+use kms_state::{Level, Position, decode, iam::identity_key_id};
 use kms_types::{KeyId, Region};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::failure::Failure;
 
@@ -23,13 +23,8 @@ const HEARD_MS: u64 = 3_000;
 const CATCH_UP_WAIT: Duration = Duration::from_secs(3);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(200);
 
-/// The identity records of one Region, as its status shows them in every release.
-#[derive(Debug)]
-struct IdentityReport {
-    region: String,
-    is_home: bool,
-    sequence: u64,
-}
+/// A node that takes longer is left out of the comparison.
+const STATUS_LIMIT: Duration = Duration::from_secs(2);
 
 /// Returns the Regions below level 8 that have IAM changes which this promotion would undo.
 pub(super) async fn find(
@@ -54,13 +49,8 @@ pub(super) async fn find(
         let unchecked = Vec::from_iter(unchecked.map(|(peer, _)| peer.region.clone()));
         // Read last, so that a change which reaches all Regions meanwhile shows none as ahead.
         status = candidate.status(StatusRequest::default()).await?;
-        let own = IdentityReport {
-            region: status.region.clone(),
-            is_home: false,
-            sequence: status.identity_sequence,
-        };
-        let ahead = Vec::from_iter(reports.iter().flatten().filter(|it| it.is_ahead_of(&own)));
-        if ahead.iter().any(|it| it.is_home) && began.elapsed() < CATCH_UP_WAIT {
+        let ahead = Vec::from_iter(reports.iter().flatten().filter(|it| is_ahead(it, &status)));
+        if ahead.iter().any(|it| is_home(it)) && began.elapsed() < CATCH_UP_WAIT {
             sleep(CATCH_UP_PAUSE).await;
             continue;
         }
@@ -71,11 +61,11 @@ pub(super) async fn find(
         let ahead = Vec::from_iter(ahead.iter().map(|it| it.region.clone()));
         if !ahead.is_empty() && Level::from(status.knows_level) < Level::SIGNED_IDENTITIES {
             return Err(Failure::Description(format!(
-                "nothing was promoted: newer IAM changes are reported by {}, and the release of {} \
+                "nothing was promoted: {} may have newer IAM changes, and the release of {} \
                  can neither take them nor leave the identity key out. Promote a Region that you \
                  trust and that has them, or pass --accept-iam-loss",
                 ahead.join(", "),
-                own.region
+                status.region
             )));
         }
         return Ok(ahead);
@@ -119,51 +109,83 @@ fn needs_asking(own_level: u32, peer: &PeerRegion, lost: Option<&Region>) -> boo
     peer.role == "data" && level < Level::SIGNED_IDENTITIES && (is_heard || !is_lost)
 }
 
-/// Returns the report of the Region's most advanced node.
-async fn report_of(access: &Access, region: &str) -> Option<IdentityReport> {
+/// Returns the status of the Region's most advanced node.
+async fn report_of(access: &Access, region: &str) -> Option<NodeStatus> {
     let mut contacts = access.region_contacts().into_iter();
     let contact = contacts.find(|it| it.region.as_ref().is_some_and(|it| it.as_str() == region))?;
-    let views = join_all(contact.nodes.iter().map(|at| access.operator().status(at))).await;
-    let views = views.into_iter().flatten().filter(|it| it.region == region);
-    let view = views.max_by_key(|view| view.applied)?;
-    Some(IdentityReport {
-        is_home: view.identity.home.as_deref() == Some(region),
-        region: view.region,
-        sequence: view.identity.sequence,
-    })
+    let status_of = async |address: &String| {
+        let mut node = access.operator().connect(address).await.ok()?;
+        timeout(STATUS_LIMIT, node.status(StatusRequest::default()))
+            .await
+            .ok()?
+            .ok()
+    };
+    let statuses = join_all(contact.nodes.iter().map(status_of)).await;
+    let statuses = statuses
+        .into_iter()
+        .flatten()
+        .filter(|it| it.region == region);
+    statuses.max_by_key(|status| status.last_applied_index)
 }
 
-impl IdentityReport {
-    /// A former home can have more changes than its successor, and yet lack the successor's.
-    fn is_ahead_of(&self, candidate: &Self) -> bool {
-        self.sequence > candidate.sequence || self.is_home && self.sequence != candidate.sequence
+fn is_home(status: &NodeStatus) -> bool {
+    status.identity_home == status.region
+}
+
+fn is_ahead(other: &NodeStatus, candidate: &NodeStatus) -> bool {
+    let position = |it: &NodeStatus| decode::<Position>(it.identity_position.as_ref()?).ok();
+    if let Some((other, candidate)) = position(other).zip(position(candidate)) {
+        return other > candidate;
     }
+    // 0.3.0 reports no epoch, and a former home can have more changes than its successor.
+    candidate.identity_outdated
+        || other.identity_sequence > candidate.identity_sequence
+        || is_home(other) && other.identity_sequence != candidate.identity_sequence
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn report(region: &str, home: &str, sequence: u64) -> IdentityReport {
-        IdentityReport {
-            region: region.into(),
-            is_home: region == home,
+    /// `epoch` is `None` for a node of 0.3.0.
+    fn status(region: &str, epoch: Option<u64>, sequence: u64) -> NodeStatus {
+        let position = epoch.map(|counter| Position {
+            epoch: Some(kms_types::Epoch {
+                counter,
+                region: "us-east-1".parse().unwrap(),
+            }),
             sequence,
+        });
+        NodeStatus {
+            region: region.into(),
+            identity_home: "home".into(),
+            identity_sequence: sequence,
+            identity_position: position.as_ref().map(kms_state::encode),
+            ..NodeStatus::default()
         }
     }
 
     #[test]
-    fn a_region_is_ahead_if_it_has_more_changes_or_is_a_home_with_other_ones() {
-        let candidate = report("b", "a", 10);
-        for (other, is_ahead) in [
-            (report("c", "a", 11), true),
-            (report("c", "a", 10), false),
-            (report("c", "a", 9), false),
-            (report("a", "a", 10), false),
-            (report("a", "a", 9), true),
+    fn a_region_is_ahead_by_its_position_or_else_whenever_it_could_be() {
+        let mut candidate = status("candidate", Some(2), 10);
+        for (region, epoch, sequence, expected) in [
+            ("other", Some(2), 11, true),
+            ("other", Some(3), 9, true),
+            ("other", Some(1), 11, false),
+            ("other", None, 11, true),
+            ("other", None, 9, false),
+            ("home", None, 10, false),
+            ("home", None, 9, true),
         ] {
-            assert_eq!(other.is_ahead_of(&candidate), is_ahead, "{other:?}");
+            let other = status(region, epoch, sequence);
+            assert_eq!(
+                is_ahead(&other, &candidate),
+                expected,
+                "{region} {epoch:?} {sequence}"
+            );
         }
+        candidate.identity_outdated = true;
+        assert!(is_ahead(&status("other", None, 9), &candidate));
     }
 
     #[test]

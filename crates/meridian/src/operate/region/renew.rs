@@ -2,13 +2,15 @@
 //! incarnation (docs/adr/0035-backups.md).
 
 use clap::Args;
-use kms_admin::admin_messages as messages;
+use kms_admin::{AdminClient, admin_messages as messages};
 use kms_os::say;
 use kms_types::Region;
 use serde_json::json;
 use std::path::PathBuf;
 
-use super::{change::write_invitation, prepare::PreparedRegion};
+use super::{
+    change::write_invitation, identities_ahead::identity_key, prepare::PreparedRegion, registers,
+};
 use crate::{failure::Failure, operate::target::Target};
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -39,6 +41,10 @@ pub struct RenewArgs {
     /// primary. Use this if `region promote` finds no other primary for them.
     #[arg(long)]
     stays_primary: bool,
+    /// With --stays-primary, let it stay the identity home too. IAM changes since its backup are
+    /// undone. Implied by --unsafe.
+    #[arg(long, requires = "stays_primary")]
+    accept_iam_loss: bool,
     /// Proceed without a majority of voting Regions.
     #[arg(long = "unsafe")]
     without_majority: bool,
@@ -58,6 +64,9 @@ pub(super) async fn run(args: &RenewArgs) -> Result<(), Failure> {
         verifying_key,
     } = PreparedRegion::read(&args.prepared)?;
     let mut leader = args.access.open()?.leader(Some(&args.proposer)).await?;
+    if args.stays_primary && !args.accept_iam_loss && !args.without_majority {
+        check_identity_home(&mut leader, &region).await?;
+    }
     let request = messages::RegionInviteRequest {
         region: region.to_string(),
         role,
@@ -76,4 +85,25 @@ pub(super) async fn run(args: &RenewArgs) -> Result<(), Failure> {
     let answer = json!({ "summary": reply.summary, "invitation": args.output });
     say::answer(args.json, &answer, || say!("{}", reply.summary));
     Ok(())
+}
+
+/// A restored home continues from its backup, and the other Regions give up their newer records.
+async fn check_identity_home(leader: &mut AdminClient, renewed: &Region) -> Result<(), Failure> {
+    let status = leader.status(messages::StatusRequest::default()).await?;
+    // Without the identity key, this Region could not take over.
+    let Some(key) = identity_key(&status).filter(|_| status.identity_ready) else {
+        return Ok(());
+    };
+    let mut is_home = false;
+    let visit = |it: &messages::RegisterView, _| is_home = it.primary == renewed.as_str();
+    registers::for_each(leader.clone(), Some(key), visit).await?;
+    match is_home {
+        true => Err(Failure::Description(format!(
+            "{renewed} is the identity home, so its restore would undo the IAM changes since its \
+             backup. Run `meridian key promote {key} --in {}` with --kit first, or pass \
+             --accept-iam-loss",
+            status.region
+        ))),
+        false => Ok(()),
+    }
 }

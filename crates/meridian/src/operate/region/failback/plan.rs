@@ -19,6 +19,8 @@ pub(super) enum SkipReason {
     Behind,
     /// The target is not a member of the key.
     Evicted,
+    /// A later promotion has taken the key from the Region that took it from the target.
+    MovedOn { holder: Region, primary: String },
 }
 
 impl FailbackPlan {
@@ -30,6 +32,7 @@ impl FailbackPlan {
     ) -> Self {
         let versions = BTreeMap::from_iter(known.iter().map(|it| (&it.key, &it.committed)));
         let mut plan = Self::default();
+        let mut moved_on = BTreeMap::new();
         for (holder, registers) in holders {
             for register in registers {
                 let Some(takeover) = register
@@ -48,16 +51,29 @@ impl FailbackPlan {
                     FailbackStage::Ready if is_current => {
                         plan.ready.entry(holder.clone()).or_default().push(key);
                     }
+                    FailbackStage::MovedOn if is_current => {
+                        let (holder, primary) = (holder.clone(), register.primary.clone());
+                        moved_on.insert(key, SkipReason::MovedOn { holder, primary });
+                    }
                     FailbackStage::Evicted => drop(plan.skipped.insert(key, SkipReason::Evicted)),
                     FailbackStage::Ready
                     | FailbackStage::Installing
+                    | FailbackStage::MovedOn
                     | FailbackStage::Unspecified => {
                         plan.skipped.insert(key, SkipReason::Behind);
                     }
                 }
             }
         }
-        plan
+        // The loser of two competing promotions has a record too, and the winner's counts.
+        for key in plan.ready.values().flatten() {
+            moved_on.remove(key);
+        }
+        moved_on.append(&mut plan.skipped);
+        Self {
+            skipped: moved_on,
+            ..plan
+        }
     }
 
     /// Returns `true` if no skipped key is worth waiting for.
@@ -69,7 +85,7 @@ impl FailbackPlan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use FailbackStage::{Evicted, Installing, Ready, Returned};
+    use FailbackStage::{Evicted, Installing, MovedOn, Ready, Returned};
     use kms_admin::admin_messages::TakeoverView;
 
     fn register(key: &str, version: &str, taken: Option<(&str, FailbackStage)>) -> RegisterView {
@@ -109,6 +125,12 @@ mod tests {
         ];
         assert_eq!(plan.skipped, skipped.into());
         assert!(!plan.is_finished());
+    }
+
+    #[test]
+    fn a_key_that_has_moved_on_to_a_third_region_is_named() {
+        let plan = plan(vec![register("a", "2", Some(("us-east-1", MovedOn)))]);
+        assert!(matches!(plan.skipped["a"], SkipReason::MovedOn { .. }) && plan.is_finished());
     }
 
     #[test]
