@@ -94,12 +94,18 @@ impl KeyFiles {
         if self.keyring.root_keys().is_none() {
             tracing::info!("the root key is unlocked");
         }
-        let newest = keys.newest().recipient();
-        self.keyring.set_root_keys(keys);
+        self.keyring.set_root_keys(keys.clone());
         let state = &self.group.applied().state;
-        if !self.keyring.opens(state) && state.is_root_key_retired(newest) {
+        // A node that is behind may not know its keys yet, but then knows none of them as retired.
+        let retired = state
+            .retired_root_keys()
+            .iter()
+            .copied()
+            .find(|name| keys.find(*name).is_some());
+        if let Some(retired) = retired.filter(|_| !self.keyring.opens(state)) {
             return Err(format!(
-                "root key {newest} was retired: replace the file with a copy from another node"
+                "root key {retired} was retired, and the file has no key that opens the Region: \
+                 replace it with a copy from another node"
             ));
         }
         Ok(())
