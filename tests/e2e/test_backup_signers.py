@@ -24,7 +24,8 @@ def test_a_node_that_was_removed_and_added_again_continues_the_history(binary, t
             site.kms(node).create_key()
             site.back_up()
             verify, rehearse = checks(site)
-            assert site.json(*verify)["about"]["keys"] == keys
+            verified = site.json(*verify)
+            assert (verified["about"]["keys"], verified["doubt"]) == (keys, None)
         assert site.json(*rehearse)["status"] == "verified"
         site.run("kit", "unpack", "--kit", site.kit, "--output", tmp_path / "unpacked")
         site.run("backup", "verify", site.backups, "--key", tmp_path / "unpacked" / "backup.key")
@@ -37,7 +38,9 @@ def test_an_unknown_authority_fails_both_checks_unless_it_is_accepted(binary, tm
         first_kit = site.kit
         site.replace_authority()
         assert "made no new kit" in site.run("kit", "replace", "--kit", first_kit, "--output", site.kit.parent).stderr
-        assert site.json(*checks(site)[0])["authenticity"] == "signed"
+        verified = site.json(*checks(site)[0])
+        assert verified["authenticity"] == "signed" and "that this kit replaces" in verified["doubt"]
+        assert "that this kit replaces" in site.run(*checks(site)[1]).stderr
         # This kit still decrypts the backup, but has forgotten the first authority.
         site.replace_authority()
         for check in checks(site):
@@ -46,3 +49,15 @@ def test_an_unknown_authority_fails_both_checks_unless_it_is_accepted(binary, tm
         site.kill(EAST)
         site.recover(EAST)
         until("ok", site.kms(EAST).decrypt, CiphertextBlob=ciphertext)
+
+
+def test_an_unsigned_backup_of_another_deployment_fails_with_the_kit(binary, tmp_path):
+    for name in ("own", "other"):
+        (tmp_path / name).mkdir()
+    own, other = (Production(tmp_path / name, {EAST: 1}, scheduled_backups=False) for name in ("own", "other"))
+    [node] = other.nodes
+    shutil.copy(own.operator / "backup.key.pub", node.directory)
+    node.config.write_text(node.config.read_text() + "\n[local]\nknows_level = 6\n")
+    with other:
+        other.run("backup", "create", "--output", own.backups, "--recipient", own.operator / "backup.key.pub")
+    assert "the backup is of deployment" in own.fails(*checks(own)[0])

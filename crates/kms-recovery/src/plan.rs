@@ -77,6 +77,8 @@ pub(crate) struct RegionPlan {
     pub(crate) nodes: Vec<Member>,
     source: Option<String>,
     authenticity: Option<&'static str>,
+    /// Why the other backups show that `source` may be forged.
+    doubt: Option<&'static str>,
     /// The backup locations from which `source` was read.
     locations: BTreeSet<String>,
     /// The Region's own changes after this time are lost.
@@ -97,6 +99,7 @@ impl RegionPlan {
             nodes: Vec::new(),
             source: own.map(Candidate::describe),
             authenticity: own.map(|it| it.data.authenticity.as_str()),
+            doubt: own.and_then(|it| it.data.doubt),
             locations: own
                 .map(|it| it.data.locations().clone())
                 .unwrap_or_default(),

@@ -68,6 +68,16 @@ pub async fn run(
     kms_os::file::private_dir(&parent)?;
     let reserved = move_to_loopback(&mut plan).map_err(io_error("find free ports for", &parent))?;
     show(&plan);
+    let doubts = Vec::from_iter(plan.chosen.iter().filter_map(|source| {
+        let doubt = source
+            .data
+            .doubt
+            .or(select::replaced_authority(&source.data, &kit))?;
+        Some(format!(
+            "the backup of {} {doubt}",
+            source.data.about.region
+        ))
+    }));
     let throwaway = Kit::generate(&[])?;
     // Orders in the backups are still verified by the real authority.
     let verifier = kit.order_authority()?;
@@ -150,7 +160,7 @@ pub async fn run(
     Ok(Rehearsal {
         journal,
         problems,
-        warnings: [warnings(&plan), unchecked].concat(),
+        warnings: [warnings(&plan), doubts, unchecked].concat(),
         write: written,
         start: total - written,
     })

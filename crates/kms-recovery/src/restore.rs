@@ -183,6 +183,7 @@ impl Restore {
             "plan": self.id,
             "notes": self.destination.notes,
             "authenticity": self.source().map(|it| it.authenticity.as_str()),
+            "doubt": self.source().and_then(|it| it.doubt),
             "findings": lost.map(|it| &it.findings),
             "disabled_before": lost.map(|it| &it.disabled_before),
         })
@@ -190,10 +191,8 @@ impl Restore {
 
     /// Returns the same as text.
     pub fn lines(&self) -> Vec<String> {
-        let weakness = self.source().and_then(|it| it.authenticity.weakness());
-        let weakness = weakness.map(|it| {
-            format!("The backup {it}: anyone who can write to its location could have made it.")
-        });
+        let weakness = self.source().and_then(|it| it.forgery_risk());
+        let weakness = weakness.map(|it| format!("The backup {it}."));
         let findings = self
             .plan
             .lost

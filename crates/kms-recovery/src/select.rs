@@ -3,7 +3,8 @@
 
 use kms_crypto::RecoveryKey;
 use kms_node::backup::{
-    ArchiveError, BackupName, BackupSource, BucketOptions, Location, Selection, restore::Recovered,
+    ArchiveError, Authenticity, BackupName, BackupSource, BucketOptions, Location, Selection,
+    restore::Recovered,
 };
 use std::{
     io::{self, IsTerminal},
@@ -11,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{aws, error::RecoveryError};
+use crate::{aws, error::RecoveryError, kit::Kit};
 
 /// Progress is shown once the command has run for this long.
 const PROGRESS_AFTER: Duration = Duration::from_secs(1);
@@ -73,4 +74,18 @@ pub fn check_authority(state: &Recovered) -> Result<(), RecoveryError> {
         true => Err(RecoveryError::UnknownAuthority(state.about.region.clone())),
         false => Ok(()),
     }
+}
+
+/// Says so if the signer is certified only by the authority that `kit` replaces. That is normal
+/// for a backup from before the replacement, but a thief of the old kit can sign too.
+pub fn replaced_authority(state: &Recovered, kit: &Kit) -> Option<&'static str> {
+    let Authenticity::Signed {
+        authority: Some(authority),
+        ..
+    } = &state.authenticity
+    else {
+        return None;
+    };
+    (authority.trim() != kit.authority.certificate_pem().trim())
+        .then_some("is signed under the authority that this kit replaces")
 }

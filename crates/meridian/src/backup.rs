@@ -215,8 +215,12 @@ async fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     };
     let mut keys = Vec::new();
     let mut authorities = String::new();
-    if let Some(path) = &args.kit {
-        let kit = args.kit_opener.open(path)?;
+    let kit = args
+        .kit
+        .as_ref()
+        .map(|path| args.kit_opener.open(path))
+        .transpose()?;
+    if let Some(kit) = &kit {
         keys = kit.backup_keys()?;
         authorities = kit.backup_authorities();
     }
@@ -230,7 +234,19 @@ async fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         authorities,
     };
     let backup = select::newest(selection, &keys).await?;
-    let signature = match backup.authenticity.weakness() {
+    let own = kit.as_ref().and_then(|kit| kit.deployment);
+    let found = backup.about().deployment;
+    if let Some(own) = own.filter(|own| *own != found) {
+        return Err(Failure::Description(format!(
+            "the backup is of deployment {found}, and the kit of {own}, so `recover` cannot use \
+             it. Pass that deployment's kit, or check the backup alone with --key"
+        )));
+    }
+    let replaced = kit
+        .as_ref()
+        .and_then(|kit| select::replaced_authority(&backup, kit));
+    let doubt = backup.doubt.or(replaced);
+    let signature = match backup.authenticity.weakness().or(doubt) {
         _ if args.kit.is_none() && backup.authenticity.signer().is_some() => {
             "is signed; pass --kit to check by whom"
         }
@@ -241,7 +257,8 @@ async fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         true => say!(
             "{}",
             json!({ "about": describe(backup.about()), "materials": materials,
-                "left_out": left_out(&backup), "authenticity": backup.authenticity.as_str() })
+                "left_out": left_out(&backup), "authenticity": backup.authenticity.as_str(),
+                "doubt": doubt })
         ),
         false => say!(
             "{}\nintact and complete; all {materials} key materials decrypt\nit {signature}",

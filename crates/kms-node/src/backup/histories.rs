@@ -225,7 +225,7 @@ fn summarize(heads: Vec<(BackupId, Recovered)>, failures: &[Failure<'_>]) -> Vec
                     doubt,
                     unusable: newest.as_ref().err().map(|error| explain(error)),
                 },
-                newest,
+                newest: newest.map(|newest| Recovered { doubt, ..newest }),
             }
         });
     histories.collect()

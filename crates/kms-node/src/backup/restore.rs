@@ -266,6 +266,8 @@ pub struct Recovered {
     pub authenticity: Authenticity,
     /// The authorities against which its signature was checked, in PEM.
     pub authorities: String,
+    /// Why a backup beside it shows that it may be forged. It stays when an operator chooses it.
+    pub doubt: Option<&'static str>,
 }
 
 impl Recovered {
@@ -287,6 +289,7 @@ impl Recovered {
             other_incarnations: BTreeSet::new(),
             authenticity: Authenticity::Direct,
             authorities: String::new(),
+            doubt: None,
         }
     }
 
@@ -345,6 +348,14 @@ impl Recovered {
             let mut seen = other.state().seen_states_of(self.about.incarnation);
             other.authenticity.signer() == Some(*node) || seen.any(|it| it.nodes.contains(node))
         })
+    }
+
+    /// Says why it may be forged, and by whom, as the end of a sentence about it.
+    pub fn forgery_risk(&self) -> Option<String> {
+        let weakness = self.authenticity.weakness();
+        let weakness =
+            weakness.map(|it| format!("{it}: anyone who can write there could have made it"));
+        weakness.or(self.doubt.map(|it| format!("{it}, and may be forged")))
     }
 
     /// Returns how well a backup must be authenticated to follow this state; higher is better.

@@ -18,7 +18,7 @@ impl Plan {
             lines.push(format!("{region}: {state}, and stays as it is"));
             let weakness = self
                 .source(region)
-                .and_then(|it| it.data.authenticity.weakness());
+                .and_then(|it| it.data.authenticity.weakness().or(it.data.doubt));
             lines.extend(weakness.map(|it| format!("  Its backup is read, and {it}.")));
         }
         for lost in &self.lost {
@@ -80,12 +80,7 @@ impl Plan {
                     Span::from_ms(now.millis_since(source.data.about.region_time) / 1000 * 1000);
                 lines.push(format!("Newest state, {age} old: {}", source.describe()));
                 lines.extend(lost.locations.iter().map(|it| format!("Read from `{it}`.")));
-                let weakness = source.data.authenticity.weakness();
-                lines.extend(
-                    weakness.map(|it| {
-                        format!("It {it}: anyone who can write there could have made it.")
-                    }),
-                );
+                lines.extend(source.data.forgery_risk().map(|it| format!("It {it}.")));
                 lines.push(
                     "Later changes that no other source has are lost, including revocations."
                         .into(),

@@ -75,6 +75,12 @@ async fn histories(site: &Site, authority: &Authority) -> Vec<(u64, &'static str
         .unwrap();
     let names: BTreeSet<_> = found.iter().map(|it| it.summary.name.clone()).collect();
     assert_eq!(names.len(), found.len());
+    // The doubt stays with the state, which an operator may choose.
+    assert!(
+        found
+            .iter()
+            .all(|it| it.newest.as_ref().unwrap().doubt == it.summary.doubt)
+    );
     let states = found.into_iter().map(|it| it.newest.unwrap());
     states
         .map(|it| (it.about.keys, it.authenticity.as_str()))
