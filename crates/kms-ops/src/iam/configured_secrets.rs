@@ -124,9 +124,9 @@ pub fn sync_configured_secrets(
         };
         let mut change = Change::new();
         change.put(view, IdentityRecord::AccessKeySecret(Box::new(new)));
-        if let Some(old) = stored_fingerprint(view, secret.id, stored.as_ref()) {
-            change.put(view, view.identity().retiring(secret.id, old));
-        }
+        let old = stored_fingerprint(view, secret.id, stored.as_ref());
+        let now = view.calendar_time();
+        change.put(view, view.identity().replacing(secret.id, old, now));
         return FileSync::Propose(Box::new(change.into_command()));
     }
     FileSync::Propose(Box::new(Command::RecordNodeSecrets { node, digests }))

@@ -69,11 +69,27 @@ impl Identity {
             .collect()
     }
 
-    /// Returns the record that retires one more secret.
+    /// Returns when an edit last gave an access key a new secret, or zero if none is recorded.
+    pub fn secret_set_at(&self, id: &str) -> Timestamp {
+        let record = self.oidc_provider(AccountId::SYSTEM, id);
+        record.map(|record| record.created_at).unwrap_or_default()
+    }
+
+    /// Returns the record that retires one more secret, without setting a new one.
     pub fn retiring(&self, id: &str, secret: SecretFingerprint) -> IdentityRecord {
+        self.replacing(id, Some(secret), self.secret_set_at(id))
+    }
+
+    /// Returns the record that dates a new secret, and retires the `old` one.
+    pub fn replacing(
+        &self,
+        id: &str,
+        old: Option<SecretFingerprint>,
+        at: Timestamp,
+    ) -> IdentityRecord {
         let mut retired = self.retired_secrets(id);
-        if !retired.contains(&secret) {
-            retired.push(secret);
+        if let Some(old) = old.filter(|old| !retired.contains(old)) {
+            retired.push(old);
         }
         IdentityRecord::OidcProvider(OidcProvider {
             account: AccountId::SYSTEM,
@@ -83,7 +99,7 @@ impl Identity {
                 .map(|SecretFingerprint(text)| text)
                 .collect(),
             client_ids: [].into(),
-            created_at: Timestamp::default(),
+            created_at: at,
             tags: [].into(),
         })
     }
