@@ -1,7 +1,7 @@
-//! Rule 17: verifies orders about authorities, operator revocations and node addresses.
+//! Rule 17: verifies orders about authorities, operator revocations, node addresses and thefts.
 
 use kms_crypto::{Signature, SigningKey};
-use kms_state::{DeploymentFact, DeploymentOrder, Level, SignedOrder, State};
+use kms_state::{DeploymentFact, DeploymentOrder, SignedOrder, State};
 use std::collections::BTreeMap;
 
 use crate::{Order, OrderAuthority, OrderError, OrderedAction};
@@ -27,10 +27,8 @@ pub fn verify(
     authority: &dyn OrderAuthority,
     signed: &[SignedOrder],
 ) -> VerifiedOrders {
-    let readable = signed
-        .iter()
-        .filter(|_| state.level() >= Level::DEPLOYMENT_ORDERS);
-    let mut claimed: Vec<_> = readable.filter_map(parse).collect();
+    let mut claimed: Vec<_> = signed.iter().filter_map(parse).collect();
+    claimed.retain(|(_, order)| order.fact.level() <= state.level());
     // Trust roots decide who is an operator, and earlier revocations who may sign later ones.
     claimed.sort_by_key(|(_, order)| match &order.fact {
         DeploymentFact::Trust(root) => (0, root.version),
@@ -131,7 +129,10 @@ fn check(
         {
             (false, OrderError::Untimely)
         }
-        DeploymentFact::Revocation(_) | DeploymentFact::Addresses(_) => {
+        DeploymentFact::Revocation(_)
+        | DeploymentFact::Addresses(_)
+        | DeploymentFact::Theft(_)
+        | DeploymentFact::Acknowledgement(_) => {
             (rules.accepts_order(is_operator), OrderError::Unsigned)
         }
     };

@@ -1,5 +1,7 @@
 //! The inventory of secrets: which file exposes which, and what replaces it.
 
+use kms_state::StolenItem;
+
 use StolenFile::{Kit, Node, OperatorDirectory};
 
 /// Something that can be stolen.
@@ -116,7 +118,7 @@ pub const INVENTORY: [SecretEntry; 15] = [
         exposed_by: &[Kit, Node],
         allows: "Decrypt new ciphertexts, and sign",
         replacement: "After the rekey, rotate or replace each key that `meridian region rekey \
-            REGION --list` shows.",
+            REGION --list` shows, and each key that is listed by its id.",
     },
     SecretEntry {
         kind: SecretKind::Issuer,
@@ -168,6 +170,15 @@ pub const INVENTORY: [SecretEntry; 15] = [
             earlier backups.",
     },
 ];
+
+impl From<StolenItem> for StolenFile {
+    fn from(item: StolenItem) -> Self {
+        match item {
+            StolenItem::Kit => Kit,
+            StolenItem::Node => Node,
+        }
+    }
+}
 
 impl StolenFile {
     /// Returns the secrets that it exposes.

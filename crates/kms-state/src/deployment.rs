@@ -5,7 +5,7 @@ use kms_types::{Incarnation, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-use crate::{OperatorKey, SignedOrder};
+use crate::{Level, OperatorKey, SignedOrder, TheftAcknowledgement, TheftReport};
 
 /// An order about the deployment, whose signature has been verified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +27,10 @@ pub enum DeploymentFact {
     Revocation(OperatorKey),
     /// Announces the nodes of a Region.
     Addresses(NodeAddresses),
+    /// Reports a stolen kit or node.
+    Theft(Box<TheftReport>),
+    /// Takes secrets of earlier reports off the list.
+    Acknowledgement(TheftAcknowledgement),
 }
 
 /// The offline keys that a deployment trusts, besides the authorities in a node's `ca.pem`.
@@ -57,6 +61,16 @@ pub struct NodeAddresses {
     pub nodes: Vec<String>,
     /// The addresses of former members.
     pub former: BTreeSet<String>,
+}
+
+impl DeploymentFact {
+    /// Returns the feature level from which a Region stores it, and may be sent it.
+    pub fn level(&self) -> Level {
+        match self {
+            Self::Trust(_) | Self::Revocation(_) | Self::Addresses(_) => Level::DEPLOYMENT_ORDERS,
+            Self::Theft(_) | Self::Acknowledgement(_) => Level::THEFT_ORDERS,
+        }
+    }
 }
 
 impl NodeAddresses {

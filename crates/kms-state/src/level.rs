@@ -53,6 +53,8 @@ impl Level {
     /// Hints and pulls between Regions carry a digest of the committed records.
     pub const RECORD_DIGESTS: Self = Self(7);
 
+    /// Thefts and their acknowledgements are signed orders, which Regions pass on.
+    pub const THEFT_ORDERS: Self = Self(8);
     /// A Region records each removal of a node, and the operator's order that readmits it.
     pub const READMISSIONS: Self = Self(8);
     /// Only an edit of a home node's file replaces a root or service secret, which is then retired.

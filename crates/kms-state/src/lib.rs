@@ -34,6 +34,7 @@ mod service_event;
 mod small_map;
 mod state;
 mod stop;
+mod theft;
 mod usage;
 
 pub use codec::{Change, DecodeError, decode, encode};
@@ -80,8 +81,11 @@ pub use small_map::SmallMap;
 pub use state::{
     AuditDraft, AuditEventId, Deadline, History, HistoryOrigin, IdentityConfirmations,
     IdentityProof, IdentitySafety, InStore, NodeReadmission, Notice, OutboxEntry, Restoration,
-    RestorationEffect, RestoredKeys, RestoredPlace, SeenRole, SeenState, State, Takeover,
+    RestorationEffect, RestoredKeys, RestoredPlace, SeenRole, SeenState, State, StateTable, Takeover,
     named_grant_id,
 };
 pub use stop::{KeyAccess, Restriction, RestrictionKind, RestrictionStage, StopOrder};
+pub use theft::{
+    Lockout, RegionKeyNames, RobbedRegion, StolenItem, TheftAcknowledgement, TheftId, TheftReport,
+};
 pub use usage::{AccessKeyUsage, LastUsage, UsedAccessKey, UsedKey, UsedService};

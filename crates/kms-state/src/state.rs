@@ -33,6 +33,7 @@ mod stale;
 mod stop_orders;
 mod table;
 mod takeovers;
+mod thefts;
 mod usage;
 
 pub use ancestry::{SeenRole, SeenState};

@@ -2,14 +2,17 @@
 
 use kms_admin::{AdminError, admin_messages as pb};
 use kms_region::{Order, OrderError, deployment_orders};
+use kms_risk::secrets::StolenFile;
 use kms_state::{Command, DeploymentFact, Level, SignedOrder, State, encode};
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use super::{Admin, Reply, audited::Answer};
 use crate::{backup, node::regions::addresses};
 
 const MAX_SKEW_MS: u64 = 15 * 60_000;
+/// An active Region ticks every second.
+const TICK_WAIT: Duration = Duration::from_secs(3);
 
 impl Answer for pb::DeploymentReply {}
 
@@ -31,6 +34,22 @@ impl Admin {
                 ("RevokeOperator", json!({ "key": key.to_string() }))
             }
             Some(DeploymentFact::Addresses(it)) => ("AnnounceNodes", json!({ "nodes": it.nodes })),
+            Some(DeploymentFact::Theft(report)) => {
+                let exposed = StolenFile::from(report.item).exposes();
+                let secrets = Vec::from_iter(exposed.map(|entry| entry.name));
+                let regions = Vec::from_iter(report.regions.keys().map(ToString::to_string));
+                let parameters = json!({ "secrets": secrets, "regions": regions });
+                self.audited("ReportTheft", parameters, self.apply_order(order))
+                    .await?;
+                // A secret that is replaced within the report's tick would stay listed. That is the
+                // only effect of a timeout.
+                let is_later = |state: &State| state.calendar_time() > report.at;
+                drop(self.group.wait_until(is_later, TICK_WAIT).await);
+                return self.describe_deployment();
+            }
+            Some(DeploymentFact::Acknowledgement(it)) => {
+                ("AcknowledgeExposure", json!({ "secrets": it.names }))
+            }
             None => return Err(refused(OrderError::Other)),
         };
         self.audited(name, parameters, self.apply_order(order))
@@ -58,7 +77,9 @@ impl Admin {
 
     async fn apply_order(&self, signed: SignedOrder) -> Reply<pb::DeploymentReply> {
         let state = self.linearizable_state().await?;
-        self.require_level(&state, Level::DEPLOYMENT_ORDERS)?;
+        let fact = deployment_orders::claimed_fact(&signed);
+        let level = fact.map_or(Level::DEPLOYMENT_ORDERS, |fact| fact.level());
+        self.require_level(&state, level)?;
         // A revocation with a wrong date would void earlier orders, or allow later ones.
         let now_ms = kms_os::system::now().as_millis();
         let skew_ms =

@@ -4,13 +4,14 @@
 use kms_admin::{AdminError, admin_messages as pb};
 use kms_crypto::{DomainKey, RecipientId};
 use kms_engine::{entropy::OsEntropy, keyring::RegionKeyRing};
+use kms_risk::exposure::has_old_material;
 use kms_rootkey::{Opener, WrittenShare};
 use kms_state::{Command, Key, State};
 use kms_types::{Entropy, KeyArn, KeyOrigin, KeySpec, Region, Timestamp};
 use zeroize::Zeroizing;
 
 use super::{Admin, Reply, done, parse};
-use crate::keys::{domain_keys::earlier_materials, exposures::has_old_material};
+use crate::keys::domain_keys::earlier_materials;
 
 /// Keys in one answer.
 const MOST_EXPOSED: usize = 1_000;
@@ -153,8 +154,11 @@ impl Admin {
 /// What has to become of a key whose present material is older than the domain key; nothing if it
 /// is newer.
 fn advice(key: &Key, since: Timestamp, region: &Region) -> Option<String> {
-    if !has_old_material(key, Some(since)) {
+    if !has_old_material(key, since) {
         return None;
+    }
+    if key.lifecycle.is_scheduled() {
+        return Some("wait for its deletion; if you cancel that, rotate or replace it".to_owned());
     }
     let primary = key.multi_region.as_ref().map(|shared| &shared.primary);
     let elsewhere = match primary.filter(|primary| *primary != region) {

@@ -1,8 +1,11 @@
-//! Records a theft, and lists the exposed secrets that have not been replaced.
+//! Lists the exposed secrets that have not been replaced, and records a theft as notices.
 
 use kms_admin::{AdminError, admin_messages as pb};
-use kms_risk::secrets::{SecretEntry, SecretKind, is_named};
-use kms_state::{Level, State};
+use kms_risk::{
+    exposure::{Exposure, exposures},
+    secrets::{SecretEntry, SecretKind, is_named},
+};
+use kms_state::{Level, Notice, State};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -46,14 +49,22 @@ impl Admin {
             .await?;
         }
         let state = self.linearizable_state().await?;
-        stolen.extend(recorded(&state));
+        let exposed = self.still_exposed(&state, stolen).await?;
+        let secrets = exposed.iter().map(|secret| pb::ExposedSecret {
+            name: secret.name.clone(),
+            region: secret.region.to_string(),
+        });
         Ok(pb::ExposuresReply {
-            names: Vec::from_iter(self.still_exposed(state, stolen).await?),
+            names: names(&exposed).into_iter().cloned().collect(),
+            secrets: secrets.collect(),
+            thefts: state.thefts().map(|(id, _)| id.0.into()).collect(),
+            time_ms: state.latest_time().as_millis(),
         })
     }
 
     pub(super) async fn exposure_alarm(&self, state: &State) -> Reply<Option<String>> {
-        let names = self.still_exposed(state.clone(), recorded(state)).await?;
+        let exposed = self.still_exposed(state, Vec::new()).await?;
+        let names = names(&exposed);
         Ok((!names.is_empty()).then(|| {
             format!(
                 "stolen secrets still work ({}); `meridian secrets` lists them",
@@ -66,17 +77,19 @@ impl Admin {
     /// `before` it, no stolen credential could get new ones. This node knows only its own
     /// configuration, so the operator's command must have asked the others.
     pub(super) async fn end_stolen_sessions(&self, before: State) -> Reply<()> {
-        let of_kinds = |kinds: &[SecretKind]| {
-            let mut notices = recorded(&before);
-            notices.retain(|it| SecretEntry::is_among(&it.0, kinds));
-            notices
-        };
-        let sessions = of_kinds(&[SecretKind::Sessions]);
-        let credentials = of_kinds(&[SecretKind::Credential, SecretKind::AccessKey]);
-        if sessions.is_empty() || !self.still_exposed(before, credentials).await?.is_empty() {
+        let mut sessions = recorded(&before);
+        sessions.retain(|(name, _)| SecretEntry::is_among(name, &[SecretKind::Sessions]));
+        let ended = Vec::from_iter(before.thefts().map(|(id, _)| Notice::sessions_ended(id)));
+        if sessions.is_empty() && ended.is_empty() {
             return Ok(());
         }
-        self.change_notices(&[], &sessions).await
+        let credentials = [SecretKind::Credential, SecretKind::AccessKey];
+        let is_credential = |secret: &Exposure| SecretEntry::is_among(&secret.name, &credentials);
+        let exposed = self.still_exposed(&before, Vec::new()).await?;
+        if exposed.iter().any(is_credential) {
+            return Ok(());
+        }
+        self.change_notices(&ended, &sessions).await
     }
 
     pub(super) async fn change_notices(
@@ -91,21 +104,33 @@ impl Admin {
         Ok(())
     }
 
+    /// Judges the state's orders and notices, and the further `notices`.
     async fn still_exposed(
         &self,
-        state: State,
+        state: &State,
         mut notices: Vec<NamedNotice>,
-    ) -> Reply<BTreeSet<String>> {
-        if notices.is_empty() {
+    ) -> Reply<BTreeSet<Exposure>> {
+        notices.extend(recorded(state));
+        if notices.is_empty() && state.thefts().next().is_none() {
             return Ok(BTreeSet::new());
         }
-        let keys = self.access_keys.clone();
+        let (keys, state) = (self.access_keys.clone(), state.clone());
+        let (region, has_issuer) = (self.config.region.clone(), self.config.tls.issuer.is_some());
         aside(move || {
-            notices.retain(|it| keys.is_exposed(&state, it));
-            notices.into_iter().map(|it| it.0).collect()
+            notices.retain(|notice| keys.is_exposed(&state, notice));
+            let mut exposed = exposures(&state, &keys.node_secrets(&state, has_issuer));
+            exposed.extend(notices.into_iter().map(|(name, _)| Exposure {
+                name,
+                region: region.clone(),
+            }));
+            exposed
         })
         .await
     }
+}
+
+fn names(exposed: &BTreeSet<Exposure>) -> BTreeSet<&String> {
+    exposed.iter().map(|secret| &secret.name).collect()
 }
 
 fn require_level(state: &State) -> Reply<()> {

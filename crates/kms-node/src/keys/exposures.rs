@@ -1,10 +1,15 @@
 //! Recognizes whether a secret is still the one that was stolen.
+//!
+//! Below feature level 8, a theft leaves a notice for each secret, and those stay in force at every
+//! level. `kms-risk` judges the thefts that were reported by an order.
 
 use kms_crypto::sigv4::{SigningSecret, beginning};
 use kms_ops::iam;
-use kms_risk::secrets::{SecretEntry, SecretKind};
-use kms_state::{Command, Key, Notice, State};
-use kms_types::{AccountId, Timestamp};
+use kms_risk::{
+    exposure::{NodeSecrets, exposes_material},
+    secrets::{SecretEntry, SecretKind},
+};
+use kms_state::{Command, Notice, State};
 use std::{sync::Arc, time::Duration};
 
 use super::access_keys::AccessKeys;
@@ -15,8 +20,8 @@ const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) type NamedNotice = (String, Notice);
 
 pub(crate) fn recorded(state: &State) -> Vec<NamedNotice> {
-    let exposed = state.notices().filter(|it| *it.1 != Notice::KeptOut);
-    exposed
+    state
+        .exposure_notices()
         .map(|(name, notice)| (name.clone(), notice.clone()))
         .collect()
 }
@@ -32,15 +37,25 @@ pub(crate) fn commands(add: &[NamedNotice], remove: &[NamedNotice]) -> Vec<Comma
         .collect()
 }
 
-/// Returns `true` if an account's key still encrypts with material from before `since`.
-pub(crate) fn has_old_material(key: &Key, since: Option<Timestamp>) -> bool {
-    let current = key.current.and_then(|it| key.material(&it));
-    key.account != AccountId::SYSTEM
-        && !key.lifecycle.is_scheduled()
-        && current.is_some_and(|it| since.is_none_or(|since| it.created_at <= since))
-}
-
 impl AccessKeys {
+    pub(crate) fn node_secrets(&self, state: &State, has_issuer: bool) -> NodeSecrets {
+        let mut in_file = self.configured.secrets();
+        in_file.retain(|secret| self.standing(state, secret).is_accepted(state.level()));
+        let works = |id: &&String| {
+            state.identity().access_key_secret(id).is_some()
+                || in_file.iter().any(|secret| secret.id == *id)
+        };
+        let is_revived = |id: &&String| {
+            let stored = self.with_env(|env| iam::access_key_signer(state, env, id));
+            stored.is_some_and(|secret| state.identity().is_retired_secret(id, &secret))
+        };
+        NodeSecrets {
+            credentials: self.configured.ids().filter(works).cloned().collect(),
+            revived: self.configured.ids().filter(is_revived).cloned().collect(),
+            has_issuer,
+        }
+    }
+
     /// Returns a notice for each of the Region's present secrets of one kind.
     pub(crate) fn current_secrets(&self, state: &State, entry: &SecretEntry) -> Vec<NamedNotice> {
         let notice = |id: &str, version, fingerprint| {
@@ -62,10 +77,9 @@ impl AccessKeys {
         match entry.kind {
             SecretKind::SigningKey => vec![notice("", 0, signing_key)],
             SecretKind::Issuer => vec![notice("", retired_authorities(state), Vec::new())],
-            SecretKind::Authority
-            | SecretKind::Operator
-            | SecretKind::NodeKey
-            | SecretKind::ApiCertificate => {
+            // The number of retirements that ends the exposure. Release 0.3.0 stores zero.
+            SecretKind::Authority => vec![notice("", retired_authorities(state) + 1, Vec::new())],
+            SecretKind::Operator | SecretKind::NodeKey | SecretKind::ApiCertificate => {
                 vec![plain("")]
             }
             // A witness has none of the others.
@@ -110,20 +124,16 @@ impl AccessKeys {
         let has_same_signing_key = state
             .own_verifying_key()
             .is_none_or(|it| *fingerprint == it.0);
-        let has_same_domain_key = || state.domain_versions().last() <= Some(version);
         match entry.kind {
-            SecretKind::Authority => state.trust_root().is_none_or(|it| it.authorities.len() > 1),
+            SecretKind::Authority => {
+                retired_authorities(state) < *version
+                    || state.trust_root().is_none_or(|it| it.authorities.len() > 1)
+            }
             SecretKind::Issuer => retired_authorities(state) <= *version,
             SecretKind::SigningKey => has_same_signing_key,
             SecretKind::RootKey => has_same_signing_key || state.root_keys().len() > 1,
-            SecretKind::DomainKey => has_same_domain_key(),
-            SecretKind::KeyMaterial => {
-                let since = state
-                    .domain_key_replaced_at(*version)
-                    .or(state.domain_key_since())
-                    .filter(|_| !has_same_domain_key());
-                since.is_none() || state.keys().any(|it| has_old_material(it, since))
-            }
+            SecretKind::DomainKey => state.domain_versions().last() <= Some(version),
+            SecretKind::KeyMaterial => exposes_material(state, *version),
             SecretKind::AccessKey => state.identity().access_key(id).is_some(),
             SecretKind::Credential => {
                 let current = self.fingerprints(state, id, *version);

@@ -297,6 +297,8 @@ impl State {
                 positions::note_rollback(self, index, peer, memory)
             }
             Command::BeginLeadership { leadership } => {
+                // A recovery replaces the directory without a log entry.
+                self.note_lockouts(None);
                 Ok(positions::begin_leadership(self, index, *leadership))
             }
             // One entry for both: no vote is durable without the position of the peer that asked

@@ -1,4 +1,4 @@
-//! Authorities, operator revocations and node addresses (rule 17).
+//! Authorities, operator revocations, node addresses and thefts (rule 17).
 //!
 //! Rows share their sequence numbers with stop orders, so that one exchange carries both. They are
 //! never deleted: a Region that was away verifies each trust root by the one before it.
@@ -7,7 +7,7 @@ use kms_types::{Region, Timestamp};
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{State, table::Table};
-use crate::{DeploymentFact, DeploymentOrder, Level, NodeAddresses, OperatorKey, TrustRoot};
+use crate::{DeploymentFact, DeploymentOrder, NodeAddresses, OperatorKey, TheftId, TrustRoot};
 
 pub(super) type DeploymentOrders = Table<b't', u64, Arc<DeploymentOrder>>;
 
@@ -51,7 +51,7 @@ impl State {
             (Addresses(known), Addresses(new)) => {
                 known.incarnation == new.incarnation && known >= new
             }
-            _ => false,
+            _ => known.signed.order == order.signed.order && known.fact == order.fact,
         })
     }
 
@@ -66,7 +66,7 @@ impl State {
         };
         let mut revoked: Vec<_> = revoked.clone().into_iter().collect();
         for order in orders {
-            if meta.level < Level::DEPLOYMENT_ORDERS || self.has_deployment_order(order) {
+            if meta.level < order.fact.level() || self.has_deployment_order(order) {
                 continue;
             }
             if let DeploymentFact::Revocation(key) = order.fact {
@@ -75,6 +75,9 @@ impl State {
             let sequence = self.stop_sequence() + 1;
             let rows = &mut self.tables.deployment_orders;
             rows.put(sequence, Arc::new(order.clone()));
+            if let DeploymentFact::Theft(report) = &order.fact {
+                self.note_theft(TheftId::of(&order.signed), report);
+            }
         }
         for (key, at) in revoked {
             let since = meta.revoked.entry(key).or_insert(at);

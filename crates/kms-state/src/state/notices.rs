@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{State, table::Table};
-use crate::Level;
+use crate::{Level, Lockout, RegionKeyNames};
 
 pub(super) type Notices = Table<b'y', String, Notice>;
 
@@ -12,19 +12,34 @@ pub(super) type Notices = Table<b'y', String, Notice>;
 pub enum Notice {
     /// The eviction from the identity key is intended.
     KeptOut,
-    /// The secret is exposed for as long as it has this fingerprint.
+    /// The secret is exposed for as long as it has this fingerprint. This is how a Region below
+    /// [`Level::THEFT_ORDERS`] records a theft.
     Exposed {
         /// The version of the secret, or the day for which the fingerprint was derived.
         version: u32,
         /// Empty if the name and the version identify the secret.
         fingerprint: Vec<u8>,
     },
+    /// The keys of this Region that a reported theft exposes.
+    StolenKeys(RegionKeyNames),
+    /// A robbed Region's signing key no longer counts.
+    LockedOut(Lockout),
+    /// A robbed Region has had a replica of a key.
+    FormerMember,
+    /// This Region was rekeyed when no stolen credential worked.
+    SessionsEnded,
 }
 
 impl State {
     /// Returns all notices with their names.
     pub fn notices(&self) -> impl Iterator<Item = (&String, &Notice)> {
         self.tables.notices.iter()
+    }
+
+    /// Returns the notices of exposed secrets.
+    pub fn exposure_notices(&self) -> impl Iterator<Item = (&String, &Notice)> {
+        self.notices()
+            .filter(|(_, notice)| matches!(notice, Notice::Exposed { .. }))
     }
 
     /// Returns one notice.

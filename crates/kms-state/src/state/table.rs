@@ -182,6 +182,16 @@ macro_rules! tables {
         #[derive(Debug, Clone, Default)]
         struct $Tables { $($(#[$table_doc])* $table: $Table,)+ }
 
+        /// Names each table, for code outside this crate that must consider all of them.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[expect(non_camel_case_types, missing_docs, reason = "these are the tables' names")]
+        pub enum StateTable { $($table,)+ }
+
+        impl StateTable {
+            /// In the order of the stored form.
+            pub const ALL: &[Self] = &[$(Self::$table,)+];
+        }
+
         const _: () = assert!(
             $crate::state::table::is_ascending(&[$(<$Table as StoredTable>::BYTE),+]),
             "tables are listed in the order of their bytes"

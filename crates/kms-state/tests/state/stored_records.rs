@@ -789,3 +789,76 @@ fn stored_forms(
     }
     text
 }
+
+#[test]
+fn thefts_and_acknowledgements_are_golden_and_wait_for_their_level() {
+    use kms_state::{
+        DeploymentFact, DeploymentOrder, Notice, RegionKeyNames, RobbedRegion, SignedOrder,
+        StolenItem, TheftAcknowledgement, TheftId, TheftReport,
+    };
+    let mut state = every_table();
+    let at = kms_types::Timestamp::from_millis(5);
+    let region = state.region().unwrap().clone();
+    let robbed = RobbedRegion {
+        voter: state.directory().unwrap().voters[&region].clone(),
+        keys: Some(RegionKeyNames {
+            signing_key: kms_crypto::VerifyingKey([3; 32]),
+            root_keys: [kms_crypto::RecipientId([4; 16])].into(),
+            domain_version: Some(1),
+        }),
+    };
+    let report = TheftReport {
+        item: StolenItem::Node,
+        at,
+        regions: [(region, robbed)].into(),
+        last_retirement: Some(at),
+        is_rekeying: true,
+    };
+    let signed = SignedOrder {
+        order: vec![1],
+        certificate: vec![2],
+        signature: vec![3],
+    };
+    let theft = TheftId::of(&signed);
+    let facts = [
+        DeploymentFact::Theft(Box::new(report)),
+        DeploymentFact::Acknowledgement(TheftAcknowledgement {
+            thefts: [theft].into(),
+            names: vec!["old-data".into()],
+        }),
+    ];
+    let orders = facts.map(|fact| DeploymentOrder {
+        fact,
+        issued_at: at,
+        signed: signed.clone(),
+    });
+    let mut earlier = state.clone();
+    stored_forms(
+        &mut earlier,
+        [Command::RaiseLevel { to: Level::NOTICES }],
+        b"",
+    );
+    earlier.apply_deployment_orders(&orders, &[].into());
+    assert_eq!(earlier.deployment_orders().count(), 0);
+
+    let commands = [
+        Command::RaiseLevel {
+            to: Level::THEFT_ORDERS,
+        },
+        Command::ApplyDeploymentOrders {
+            orders: orders.into(),
+            revoked: [].into(),
+        },
+        Command::ChangeNotices {
+            add: vec![
+                Notice::sessions_ended(theft),
+                ("former-member".into(), Notice::FormerMember),
+            ],
+            remove: Vec::new(),
+        },
+    ];
+    insta::assert_snapshot!(stored_forms(&mut state, commands, b"ty"));
+    let restored = State::restore(state.records()).unwrap();
+    assert_eq!(restored.acknowledgements(theft).count(), 1);
+    assert!(restored.stolen_keys(theft).is_some() && restored.has_ended_sessions(theft));
+}

@@ -22,6 +22,7 @@ use kms_recovery::{
     directories::{self, node_name},
     kit::{Kit, public},
 };
+use kms_risk::secrets::SecretKind;
 use kms_state::SignedOrder;
 use serde_json::json;
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
@@ -72,17 +73,32 @@ pub(super) async fn run(args: &ReplaceArgs) -> Result<(), Failure> {
     // The new operator directory is written once every Region trusts both authorities.
     let is_first_run = !operator.exists();
     if is_first_run {
+        // The replacement needs every Region, and the report only one.
+        if args.stolen {
+            Theft::Kit.report(&args.access.open()?, &[]).await;
+        }
         trust_both(args, &old).await?;
     }
     let new = open_successor(args, &old)?;
     let access = Access::new(new.operator(old_pem)?, Contact::read_all(&operator)?);
-    let mut leaders = AllLeaders::find(&access, &new).await?;
-    let mut root = new.next_root(&old, &leaders.registrations())?;
-    let was_retired = is_retired(&root, old_pem);
+    let found = AllLeaders::find(&access, &new).await.and_then(|leaders| {
+        let root = new.next_root(&old, &leaders.registrations())?;
+        Ok((leaders, root))
+    });
+    let was_retired = match &found {
+        Ok((_, root)) => is_retired(root, old_pem),
+        // A finished replacement leaves only the new authority in this file.
+        Err(_) => read_to_string(&operator.join("ca.pem")).is_ok_and(|it| !it.contains(old_pem)),
+    };
     // The thief can read new secrets until the old authority is retired, but not afterwards.
-    if args.stolen && (!was_retired || Exposures::recorded(&access).await.is_empty()) {
-        Theft::Kit.report(&access).await;
+    if args.stolen && !is_first_run {
+        if !was_retired {
+            Theft::Kit.report(&access, &[]).await;
+        } else if Exposures::recorded(&access).await.is_empty() {
+            Theft::Kit.report(&access, &[SecretKind::Authority]).await;
+        }
     }
+    let (mut leaders, mut root) = found?;
     if !was_retired {
         let deadline = Instant::now() + RELOAD_WAIT;
         let asked =

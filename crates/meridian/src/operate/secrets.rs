@@ -1,5 +1,7 @@
 //! `meridian secrets`, and the same list at the end of `kit replace` and `region rekey`.
 
+mod orders;
+
 use clap::Args;
 use kms_admin::{
     access::Access,
@@ -7,11 +9,12 @@ use kms_admin::{
 };
 use kms_os::{say, say_err, table::escape_text};
 use kms_risk::secrets::{INVENTORY, SecretEntry, SecretKind, StolenFile, is_named};
-use kms_state::Level;
+use kms_state::{Level, RegionRole};
 use kms_types::Region;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::orders::Responders;
 use super::{root_key::leader_status, serving, target::Target};
 use crate::failure::Failure;
 
@@ -61,17 +64,18 @@ pub(crate) enum Theft<'a> {
 
 pub(crate) async fn run(args: SecretsArgs) -> Result<(), Failure> {
     let access = args.access.open()?;
-    let theft = match &args.stolen_node {
-        Some(region) => Some(Theft::of_node(
-            region,
-            &leader_status(&access, Some(region)).await?,
-        )),
-        None => args.stolen_kit.then_some(Theft::Kit),
+    let mut exposures = match (&args.stolen_node, args.stolen_kit) {
+        (Some(region), _) => {
+            let responders = Responders::find(&access).await;
+            let theft = Theft::find(&access, &responders, region).await?;
+            theft.record(&access, responders, &[]).await
+        }
+        (None, true) => {
+            let responders = Responders::find(&access).await;
+            Theft::Kit.record(&access, responders, &[]).await
+        }
+        (None, false) => Exposures::recorded(&access).await,
     };
-    let mut exposures = Exposures::query(&access, |region| {
-        theft.map(|it| it.request(region, true)).unwrap_or_default()
-    })
-    .await;
     let is_known = |pattern: &&String| {
         SecretEntry::parse(pattern).is_some_and(|it| it.1.is_empty())
             || exposures.found.keys().any(|it| is_named(pattern, it))
@@ -83,11 +87,15 @@ pub(crate) async fn run(args: SecretsArgs) -> Result<(), Failure> {
         )));
     }
     if !args.acknowledge.is_empty() {
+        let mut responders = Responders::find(&access).await;
+        let delivery = responders.acknowledge(&args.acknowledge).await;
+        // A Region of any level may also have notices.
         let request = ExposuresRequest {
             acknowledge: args.acknowledge.clone(),
             ..ExposuresRequest::default()
         };
         exposures = Exposures::query(&access, |_| request.clone()).await;
+        exposures.unchecked.extend(delivery.failures);
     }
     say::answer(args.json, &exposures.as_json(), || exposures.print());
     let why = match () {
@@ -106,28 +114,80 @@ impl<'a> Theft<'a> {
         }
     }
 
-    /// Raises the alarm. A failure must not hold up the replacement of the stolen keys.
-    pub(crate) async fn report(self, access: &Access) {
-        self.report_except(access, &[]).await;
+    /// Like [`Self::of_node`], for a Region that may be down or removed.
+    async fn find(
+        access: &Access,
+        responders: &Responders,
+        region: &'a Region,
+    ) -> Result<Self, Failure> {
+        Ok(match responders.voter(region).map(|voter| voter.role) {
+            Some(RegionRole::Data) => Self::Node(region),
+            Some(RegionRole::Witness) => Self::Witness(region),
+            // Releases before 0.2.0 describe no directory.
+            None => {
+                let status = leader_status(access, Some(region)).await;
+                let status = status.inspect_err(|_| {
+                    say_err!(
+                        "WARNING: the theft is not recorded, because no Region that responds knows \
+                        `{region}`. If all are lost, report it after the recovery."
+                    );
+                })?;
+                Self::of_node(region, &status)
+            }
+        })
     }
 
-    /// Like [`Self::report`], but leaves out kinds whose present secrets are already the new ones.
-    pub(crate) async fn report_except(self, access: &Access, replaced: &[SecretKind]) {
-        let reported = Exposures::query(access, |region| {
+    /// Reports a stolen node of a Region that has no leader.
+    pub(crate) async fn report_node(access: &Access, region: &'a Region) -> Result<(), Failure> {
+        let responders = Responders::find(access).await;
+        let theft = Self::find(access, &responders, region).await?;
+        theft.record(access, responders, &[]).await;
+        Ok(())
+    }
+
+    /// Raises the alarm, except for the `replaced` kinds, whose present secrets are already the new
+    /// ones. A failure must not hold up the replacement of the stolen keys.
+    pub(crate) async fn report(self, access: &Access, replaced: &[SecretKind]) {
+        let responders = Responders::find(access).await;
+        self.record(access, responders, replaced).await;
+    }
+
+    async fn record(
+        self,
+        access: &Access,
+        mut responders: Responders,
+        replaced: &[SecretKind],
+    ) -> Exposures {
+        let delivery = responders.report(self, replaced).await;
+        // The other Regions keep notices, which they do not pass on.
+        let mut reported = Exposures::query(access, |region| {
             let mut request = self.request(region, true);
             request
                 .stolen
                 .retain(|name| !SecretEntry::is_among(name, replaced));
-            request
+            match delivery.accepted.contains(region) {
+                true => ExposuresRequest::default(),
+                false => request,
+            }
         })
         .await;
-        for why in reported.unchecked {
+        reported.unchecked.extend(delivery.failures);
+        let accepted = Vec::from_iter(delivery.accepted.iter().map(Region::as_str)).join(", ");
+        if accepted.is_empty() {
+            for why in &reported.unchecked {
+                say_err!(
+                    "WARNING: the theft may raise no alarm in {}. `meridian secrets --help` says \
+                    how to report it later.",
+                    escape_text(why)
+                );
+            }
+        } else if !reported.unchecked.is_empty() {
             say_err!(
-                "WARNING: the theft may raise no alarm in {}. `meridian secrets --help` says \
-                how to report it later.",
-                escape_text(&why)
+                "The theft is recorded in {accepted}. Other Regions learn of it once they respond \
+                and have feature level 8."
             );
         }
+        reported
     }
 
     /// Returns what still works after `kit replace` or `region rekey`.
@@ -220,7 +280,13 @@ impl Exposures {
                 }
                 match node.exposures(request.clone()).await {
                     Ok(reply) => {
-                        names.extend(reply.names);
+                        if reply.secrets.is_empty() {
+                            names.extend(reply.names);
+                        }
+                        for secret in reply.secrets {
+                            let at = secret.region.parse().unwrap_or_else(|_| region.clone());
+                            all.found.entry(secret.name).or_default().insert(at);
+                        }
                         request = ExposuresRequest::default();
                     }
                     Err(error) => all.unchecked.extend([format!("{region}: {error}")]),

@@ -92,7 +92,7 @@ impl Session {
         };
         let own = self.own.clone();
         let outbox = self.outbox.clone();
-        let knows_all = self.levels.get(&from) >= Some(&Level::DEPLOYMENT_ORDERS);
+        let level = self.levels.get(&from).copied().unwrap_or_default();
         self.tasks.spawn(async move {
             // A deposed leader could otherwise grant a lease after its successor confirmed a stop.
             let view = own.linearizable_view().await?;
@@ -100,7 +100,7 @@ impl Session {
             // The peer reads all orders again when its level is raised.
             reply
                 .orders
-                .retain(|order| knows_all || claimed_fact(order).is_none());
+                .retain(|order| claimed_fact(order).is_none_or(|fact| fact.level() <= level));
             let reply = Message::StopReply(reply);
             outbox.send(&view, &from, &reply, &Attachments::default());
             drop(permit);

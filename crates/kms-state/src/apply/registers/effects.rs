@@ -19,6 +19,9 @@ impl State {
         };
         let now = self.latest_time();
         let before = self.key(&record.key).cloned();
+        if let Some(before) = &before {
+            self.note_former_members(before, record);
+        }
         match (&before, record.members.get(&region)) {
             (Some(key), _) if record.is_destroyed() => follow_tombstone(self, key, record, now),
             (Some(key), _) => {

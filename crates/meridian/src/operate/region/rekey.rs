@@ -115,7 +115,11 @@ async fn replace_keys(
     done: &mut Vec<String>,
 ) -> Result<Exposures, Failure> {
     let region = Some(&args.region);
-    let mut leader = access.leader(region).await?;
+    let leader = access.leader(region).await;
+    if leader.is_err() && args.stolen {
+        Theft::report_node(access, &args.region).await?;
+    }
+    let mut leader = leader?;
     let status = leader.status(messages::StatusRequest::default()).await?;
     let mut request = messages::RegionRekeyRequest {
         region: args.region.to_string(),
@@ -137,12 +141,12 @@ async fn replace_keys(
     let next = files.add_new_keys(&status, reason)?;
     let theft = Theft::of_node(&args.region, &status);
     if args.stolen {
-        // The notices of both kinds name the signing key in use, which may be the new one already.
+        // Both kinds are recognized by the signing key in use, which may be the new one already.
         let replaced: &[_] = match status.known_signing_key == next.signing_key {
             true => &[SecretKind::SigningKey, SecretKind::RootKey],
             false => &[],
         };
-        theft.report_except(access, replaced).await;
+        theft.report(access, replaced).await;
     }
     until_taken_up(access, &status, &next, args.files.as_deref()).await?;
     request.stolen_credentials_replaced =

@@ -1,0 +1,240 @@
+//! Derives the exposed secrets from the reported thefts, their acknowledgements and a Region's
+//! present state (rule 17). A secret is listed unless the state shows that it was replaced.
+
+use kms_state::{
+    Key, MaterialInfo, MaterialStatus, RegionRole, RobbedRegion, State, TheftId, TheftReport,
+};
+use kms_types::{AccountId, Region, Timestamp};
+use std::collections::BTreeSet;
+
+use crate::secrets::{SecretEntry, SecretKind, StolenFile, is_named};
+
+/// Bounds the size of a response. Further keys appear as these are rotated or acknowledged.
+const MAX_LISTED_KEYS: usize = 1_000;
+
+/// An exposed secret.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Exposure {
+    /// `KIND` or `KIND:ID`.
+    pub name: String,
+    /// The Region in which it works, or from which it was taken.
+    pub region: Region,
+}
+
+/// What only a node's configuration tells.
+#[derive(Debug, Default)]
+pub struct NodeSecrets {
+    /// The ids of the root and service credentials that the node accepts.
+    pub credentials: BTreeSet<String>,
+    /// Those among them for which a retired secret works again.
+    pub revived: BTreeSet<String>,
+    /// Whether it has a certificate issuer.
+    pub has_issuer: bool,
+}
+
+/// Returns the secrets that are exposed, and neither replaced nor acknowledged.
+pub fn exposures(state: &State, node: &NodeSecrets) -> BTreeSet<Exposure> {
+    let Some(region) = state.region() else {
+        return BTreeSet::new();
+    };
+    let thefts = state.thefts().map(|(id, report)| KnownTheft {
+        state,
+        node,
+        region,
+        id,
+        report,
+        acknowledged: state
+            .acknowledgements(id)
+            .flat_map(|acknowledgement| &acknowledgement.names)
+            .collect(),
+    });
+    thefts.flat_map(|theft| theft.exposures()).collect()
+}
+
+/// Returns `true` if a key has material from before `since` that encrypts, or could do so.
+pub fn has_old_material(key: &Key, since: Timestamp) -> bool {
+    usable_materials(key).any(|material| material.created_at <= since)
+}
+
+/// Returns `true` if whoever has this version of the domain key knows material that is in use, or
+/// will know the next.
+pub fn exposes_material(state: &State, domain_version: u32) -> bool {
+    let replaced_at = state
+        .domain_key_replaced_at(domain_version)
+        .or(state.domain_key_since())
+        .filter(|_| state.domain_versions().last() > Some(&domain_version));
+    replaced_at.is_none_or(|since| state.keys().any(|key| has_old_material(key, since)))
+}
+
+/// The state of the key does not matter: it can be enabled, its deletion can be cancelled, and its
+/// material can be imported again.
+fn usable_materials(key: &Key) -> impl Iterator<Item = &MaterialInfo> {
+    key.materials.iter().filter(|material| {
+        use MaterialStatus::{Aborted, Active, PendingMultiRegionImport, PendingRotation, Staged};
+        key.account != AccountId::SYSTEM
+            && match material.status {
+                Active => key.current == Some(material.id),
+                Staged | PendingMultiRegionImport | PendingRotation => true,
+                Aborted => false,
+            }
+    })
+}
+
+/// One theft, as one node sees it.
+struct KnownTheft<'a> {
+    state: &'a State,
+    node: &'a NodeSecrets,
+    region: &'a Region,
+    id: TheftId,
+    report: &'a TheftReport,
+    acknowledged: Vec<&'a String>,
+}
+
+impl KnownTheft<'_> {
+    fn exposures(&self) -> Vec<Exposure> {
+        let file = StolenFile::from(self.report.item);
+        let open = file.exposes().filter(|entry| self.is_open(entry.name));
+        open.flat_map(|entry| self.of_kind(entry)).collect()
+    }
+
+    fn is_open(&self, name: &str) -> bool {
+        let mut patterns = self.acknowledged.iter();
+        !patterns.any(|pattern| is_named(pattern, name))
+    }
+
+    /// Every Region lists the secrets of the robbed ones, which may never respond again.
+    fn of_kind(&self, entry: &SecretEntry) -> Vec<Exposure> {
+        let Self { state, report, .. } = *self;
+        let exposure = |region: &Region| Exposure {
+            name: entry.name.to_owned(),
+            region: region.clone(),
+        };
+        let here = |is_exposed: bool| Vec::from_iter(is_exposed.then(|| exposure(self.region)));
+        let in_robbed = |is_exposed: &dyn Fn(&Region, &RobbedRegion) -> bool| {
+            let robbed = report.regions.iter();
+            let robbed = robbed.filter(|(region, robbed)| is_exposed(region, robbed));
+            Vec::from_iter(robbed.map(|(region, _)| exposure(region)))
+        };
+        let retired = state.trust_root().into_iter().flat_map(|it| &it.retired);
+        let has_same_authority = retired.map(|(_, at)| *at).max() <= report.last_retirement;
+        // A witness neither has nor verifies the credentials that all data Regions share.
+        let shares_credentials =
+            report.regions.values().any(has_data) && state.domain_keys().next().is_some();
+        match entry.kind {
+            SecretKind::Authority => here(has_same_authority),
+            SecretKind::Issuer => in_robbed(&|_, robbed| {
+                has_same_authority && (self.node.has_issuer || robbed.keys.is_none())
+            }),
+            SecretKind::SigningKey | SecretKind::RootKey | SecretKind::DomainKey => {
+                let others = in_robbed(&|region, robbed| {
+                    region != self.region
+                        && state.lockout(self.id, region).is_none()
+                        && (entry.kind == SecretKind::SigningKey || has_data(robbed))
+                });
+                [here(self.has_stolen_key(entry.kind)), others].concat()
+            }
+            SecretKind::Credential | SecretKind::AccessKey | SecretKind::Sessions
+                if !shares_credentials =>
+            {
+                Vec::new()
+            }
+            SecretKind::Credential => self.with_ids(entry, self.credentials()).collect(),
+            SecretKind::AccessKey => self.with_ids(entry, self.access_keys()).collect(),
+            SecretKind::Sessions => {
+                // A Region that is added long afterwards must not reopen the theft.
+                let is_older = state.identity_key().map(|key| key.created_at <= report.at);
+                here(!state.has_ended_sessions(self.id) && is_older == Some(true))
+            }
+            SecretKind::KeyMaterial => {
+                let own = state.stolen_keys(self.id).and_then(|it| it.domain_version);
+                if own.is_some_and(|version| exposes_material(state, version)) {
+                    return here(true);
+                }
+                let keys = state.keys().filter(|key| self.has_shared_material(key));
+                let ids = keys.map(|key| key.id.to_string());
+                self.with_ids(entry, ids).take(MAX_LISTED_KEYS).collect()
+            }
+            SecretKind::Operator | SecretKind::NodeKey | SecretKind::ApiCertificate => {
+                in_robbed(&|_, _| true)
+            }
+            SecretKind::ThiefChanges | SecretKind::External | SecretKind::OldData => {
+                in_robbed(&|_, robbed| has_data(robbed))
+            }
+        }
+    }
+
+    fn with_ids(
+        &self,
+        entry: &SecretEntry,
+        ids: impl Iterator<Item = String>,
+    ) -> impl Iterator<Item = Exposure> {
+        let names = ids.map(|id| format!("{}:{id}", entry.name));
+        let open = names.filter(|name| self.is_open(name));
+        open.map(|name| Exposure {
+            name,
+            region: self.region.clone(),
+        })
+    }
+
+    fn has_stolen_key(&self, kind: SecretKind) -> bool {
+        let Some(stolen) = self.state.stolen_keys(self.id) else {
+            return false;
+        };
+        let has_signing_key = self.state.own_verifying_key() == Some(stolen.signing_key);
+        match (kind, stolen.domain_version) {
+            (SecretKind::DomainKey, Some(version)) => {
+                self.state.domain_versions().last() <= Some(&version)
+            }
+            _ if self.report.is_rekeying => false,
+            // The Region may already have listed its next root key, so one retirement is enough.
+            (SecretKind::RootKey, Some(_)) => {
+                has_signing_key || stolen.root_keys.is_subset(&self.state.root_keys())
+            }
+            _ => kind == SecretKind::SigningKey && has_signing_key,
+        }
+    }
+
+    fn credentials(&self) -> impl Iterator<Item = String> {
+        let is_old = |id: &&String| {
+            self.state.identity().secret_set_at(id) <= self.report.at
+                || self.node.revived.contains(*id)
+        };
+        self.node.credentials.iter().filter(is_old).cloned()
+    }
+
+    fn access_keys(&self) -> impl Iterator<Item = String> {
+        let identity = self.state.identity();
+        let secrets = identity.access_key_secrets();
+        let keys = secrets.filter_map(|secret| identity.access_key(&secret.id));
+        let old = keys.filter(|key| key.created_at <= self.report.at);
+        old.map(|key| key.id.clone())
+    }
+
+    /// Returns `true` if the key could encrypt with material that a robbed Region has had.
+    fn has_shared_material(&self, key: &Key) -> bool {
+        let Some(shared) = &key.multi_region else {
+            return false;
+        };
+        let mut robbed = self.report.regions.iter();
+        robbed.any(|(region, robbed)| {
+            let lockout = self.state.lockout(self.id, region);
+            // A replica may have learned of the lockout long after the primary made new material.
+            let could_be_read = |material: &MaterialInfo| {
+                material.created_at <= self.report.at
+                    || lockout.is_none_or(|lockout| {
+                        shared.primary == *self.region
+                            && (material.created_at < lockout.at
+                                || lockout.newest_materials.contains(&material.id))
+                    })
+            };
+            has_data(robbed)
+                && usable_materials(key).any(could_be_read)
+                && (lockout.is_some_and(|lockout| lockout.has_unknown_keys)
+                    || self.state.was_shared_with(&key.id, region))
+        })
+    }
+}
+
+fn has_data(robbed: &RobbedRegion) -> bool {
+    robbed.voter.role == RegionRole::Data
+}

@@ -1,0 +1,158 @@
+//! Reported thefts (rule 17), and the facts that this Region notes about each because its state
+//! would not show them later. `kms-risk` derives the exposed secrets from both.
+
+use kms_types::{KeyId, Region};
+
+use super::{Meta, Notice, State};
+use crate::{
+    ControlRecord, DeploymentFact, DeploymentOrder, Key, Level, Lockout, RegionKeyNames,
+    StolenItem, TheftAcknowledgement, TheftId, TheftReport,
+};
+
+impl State {
+    /// Returns every theft that was ever reported, oldest first.
+    pub fn thefts(&self) -> impl Iterator<Item = (TheftId, &TheftReport)> {
+        self.deployment_orders()
+            .filter_map(|(_, order)| match &order.fact {
+                DeploymentFact::Theft(report) => Some((TheftId::of(&order.signed), &**report)),
+                _ => None,
+            })
+    }
+
+    /// Returns the acknowledgements that cover a theft.
+    pub fn acknowledgements(&self, theft: TheftId) -> impl Iterator<Item = &TheftAcknowledgement> {
+        self.deployment_orders()
+            .filter_map(move |(_, order)| match &order.fact {
+                DeploymentFact::Acknowledgement(it) if it.thefts.contains(&theft) => Some(it),
+                _ => None,
+            })
+    }
+
+    /// Returns the keys of this Region that a theft exposed, or `None` if it was not robbed.
+    pub fn stolen_keys(&self, theft: TheftId) -> Option<&RegionKeyNames> {
+        match self.notice(&keys_name(theft))? {
+            Notice::StolenKeys(keys) => Some(keys),
+            _ => None,
+        }
+    }
+
+    /// Returns `None` while the directory accepts the signing key that a robbed Region had.
+    pub fn lockout(&self, theft: TheftId, robbed: &Region) -> Option<&Lockout> {
+        match self.notice(&lockout_name(theft, robbed))? {
+            Notice::LockedOut(lockout) => Some(lockout),
+            _ => None,
+        }
+    }
+
+    /// Returns `true` if a robbed Region has a replica of the key, or is known to have had one.
+    pub fn was_shared_with(&self, key: &KeyId, robbed: &Region) -> bool {
+        self.committed(key)
+            .is_some_and(|record| record.is_member(robbed) || record.removed.contains_key(robbed))
+            || self.notice(&former_member_name(key, robbed)).is_some()
+    }
+
+    /// Returns `true` if this Region has the notice of [`Notice::sessions_ended`].
+    pub fn has_ended_sessions(&self, theft: TheftId) -> bool {
+        self.notice(&Notice::sessions_ended(theft).0).is_some()
+    }
+
+    /// Adds reports to the state of a backup, before [`Self::restored`]. If there are any, the
+    /// feature level is raised as far as they need.
+    #[must_use]
+    pub fn with_thefts(&self, reports: &[DeploymentOrder]) -> Self {
+        let mut state = self.clone();
+        if let Some(meta) = self.meta().filter(|_| !reports.is_empty()) {
+            state.put_meta(Meta {
+                level: meta.level.max(Level::THEFT_ORDERS),
+                ..meta.clone()
+            });
+            state.apply_deployment_orders(reports, &Default::default());
+        }
+        state
+    }
+
+    /// Called once for each report, when it is stored.
+    pub(super) fn note_theft(&mut self, theft: TheftId, report: &TheftReport) {
+        if let Some(keys) = self.keys_exposed_by(report) {
+            let notice = Notice::StolenKeys(keys);
+            self.tables.notices.put(keys_name(theft), notice);
+        }
+        self.note_lockouts(Some(theft));
+    }
+
+    /// Called whenever the directory may have changed, and with each report that has just `arrived`.
+    pub(crate) fn note_lockouts(&mut self, arrived: Option<TheftId>) {
+        let mut notices = Vec::new();
+        for (theft, report) in self.thefts() {
+            for (region, robbed) in &report.regions {
+                let voter = self.directory().and_then(|it| it.voters.get(region));
+                let has_stolen_key = !report.is_rekeying
+                    && voter.is_some_and(|it| it.verifying_key == robbed.voter.verifying_key);
+                if has_stolen_key || self.lockout(theft, region).is_some() {
+                    continue;
+                }
+                let at = self.calendar_time();
+                let shared = self.keys().filter(|key| key.id.is_multi_region());
+                let materials = shared.flat_map(|key| &key.materials);
+                let newest = materials.filter(|material| material.created_at >= at);
+                let lockout = Lockout {
+                    at,
+                    newest_materials: newest.map(|material| material.id).collect(),
+                    has_unknown_keys: arrived == Some(theft) && voter.is_none(),
+                };
+                notices.push((lockout_name(theft, region), Notice::LockedOut(lockout)));
+            }
+        }
+        self.change_notices(&notices, &[]);
+    }
+
+    /// A control record forgets a member that deletes its replica or leaves the deployment, but the
+    /// thief keeps the material.
+    pub(crate) fn note_former_members(&mut self, before: &Key, record: &ControlRecord) {
+        let members = before.multi_region.iter().flat_map(|it| it.members.keys());
+        for region in members.filter(|region| !record.is_member(region)) {
+            if self.thefts().any(|(_, it)| it.regions.contains_key(region)) {
+                let name = former_member_name(&record.key, region);
+                self.tables.notices.put(name, Notice::FormerMember);
+            }
+        }
+    }
+
+    fn keys_exposed_by(&self, report: &TheftReport) -> Option<RegionKeyNames> {
+        let robbed = report.regions.get(self.region()?);
+        let own = RegionKeyNames {
+            signing_key: self.own_verifying_key()?,
+            root_keys: self.root_keys(),
+            domain_version: self.domain_versions().last().copied(),
+        };
+        if let Some(robbed) = robbed.filter(|it| Some(it.voter.incarnation) == self.incarnation()) {
+            // Below level 8 a Region may have been rekeyed before the report arrives. The state of
+            // an earlier backup has earlier keys.
+            let reported = robbed.keys.clone();
+            let reported = reported.filter(|keys| keys.domain_version <= own.domain_version);
+            return Some(reported.unwrap_or(own));
+        }
+        // A recovery keeps the domain keys. A Region that was added later has new ones.
+        let is_older = || self.keys().any(|key| key.created_at <= report.at);
+        ((robbed.is_some() || report.item == StolenItem::Kit) && is_older()).then_some(own)
+    }
+}
+
+impl Notice {
+    /// Returns the notice that a rekey has ended the sessions that a thief could get here.
+    pub fn sessions_ended(theft: TheftId) -> (String, Self) {
+        (format!("theft/{theft}/sessions"), Self::SessionsEnded)
+    }
+}
+
+fn keys_name(theft: TheftId) -> String {
+    format!("theft/{theft}/keys")
+}
+
+fn lockout_name(theft: TheftId, robbed: &Region) -> String {
+    format!("theft/{theft}/lockout/{robbed}")
+}
+
+fn former_member_name(key: &KeyId, robbed: &Region) -> String {
+    format!("former-member/{key}/{robbed}")
+}

@@ -1,0 +1,181 @@
+//! Signs a theft or an acknowledgement, and gives it to every Region that responds. Those pass it
+//! on to the others (rule 17).
+
+use futures::future::join_all;
+use kms_admin::{
+    AdminClient, OperatorError,
+    access::Access,
+    admin_messages::{ExposuresReply, NodeStatus},
+    deployment::DeploymentView,
+};
+use kms_crypto::VerifyingKey;
+use kms_recovery::kit::public;
+use kms_region::OrderedAction;
+use kms_risk::secrets::SecretKind;
+use kms_state::{
+    DeploymentFact, Directory, Level, RegionKeyNames, RegionRole, RobbedRegion, StolenItem,
+    TheftAcknowledgement, TheftId, TheftReport, Voter,
+};
+use kms_types::{Region, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Theft;
+use crate::operate::serving;
+
+/// One node of each Region that responds.
+pub(super) struct Responders(Vec<Responder>);
+
+struct Responder {
+    client: AdminClient,
+    view: DeploymentView,
+    status: NodeStatus,
+    /// `None` below the feature level of these orders.
+    exposures: Option<ExposuresReply>,
+}
+
+/// The result of sending an order.
+#[derive(Default)]
+pub(super) struct Delivery {
+    pub(super) accepted: BTreeSet<Region>,
+    /// Each Region that has the feature level and refused, with the reason.
+    pub(super) failures: Vec<String>,
+}
+
+impl Responders {
+    /// The query that follows every order names the Regions that are missing here.
+    pub(super) async fn find(access: &Access) -> Self {
+        let regions = serving::regions(access).await.unwrap_or_default();
+        let found = regions.into_values().map(async |serving| {
+            for client in serving.nodes {
+                if let Ok(responder) = Responder::query(client).await {
+                    return Some(responder);
+                }
+            }
+            None
+        });
+        Self(join_all(found).await.into_iter().flatten().collect())
+    }
+
+    /// Returns the entry of a present or former Region.
+    pub(super) fn voter(&self, region: &Region) -> Option<Voter> {
+        let directory = self.directory()?;
+        directory.voters.get(region).cloned().or_else(|| {
+            let mut removed = directory.removed.iter();
+            let (incarnation, former) = removed.find(|(_, former)| former.region == *region)?;
+            Some(Voter {
+                incarnation: *incarnation,
+                verifying_key: former.verifying_key,
+                // The directory forgets the role, and this one exposes more.
+                role: RegionRole::Data,
+            })
+        })
+    }
+
+    /// `replaced` names the kinds whose present secrets are already the new ones.
+    pub(super) async fn report(&mut self, theft: Theft<'_>, replaced: &[SecretKind]) -> Delivery {
+        match self.draft_report(theft, replaced) {
+            Some(report) => self.deliver(DeploymentFact::Theft(Box::new(report))).await,
+            None => Delivery::default(),
+        }
+    }
+
+    pub(super) async fn acknowledge(&mut self, names: &[String]) -> Delivery {
+        let ids = self.replies().flat_map(|reply| &reply.thefts);
+        let thefts: BTreeSet<_> = ids.flat_map(|id| id[..].try_into()).map(TheftId).collect();
+        if thefts.is_empty() {
+            return Delivery::default();
+        }
+        let names = names.to_vec();
+        let acknowledgement = TheftAcknowledgement { thefts, names };
+        self.deliver(DeploymentFact::Acknowledgement(acknowledgement))
+            .await
+    }
+
+    fn draft_report(&self, theft: Theft<'_>, replaced: &[SecretKind]) -> Option<TheftReport> {
+        let (item, voters) = match theft {
+            Theft::Kit => (StolenItem::Kit, self.directory()?.voters.clone()),
+            Theft::Node(region) | Theft::Witness(region) => (
+                StolenItem::Node,
+                BTreeMap::from([(region.clone(), self.voter(region)?)]),
+            ),
+        };
+        let regions = voters.into_iter().map(|(region, voter)| {
+            let mut responders = self.0.iter();
+            let own = responders.find(|it| it.view.incarnation == voter.incarnation);
+            let keys = own.and_then(|it| key_names(&it.status));
+            (region, RobbedRegion { voter, keys })
+        });
+        let registrations = self.0.iter().filter_map(|it| it.view.registration());
+        let roots = registrations.filter_map(|order| public::trust_root(&order));
+        let last_retirement = roots.flat_map(|root| root.retired).map(|(_, at)| at).max();
+        Some(TheftReport {
+            item,
+            at: Timestamp::from_millis(self.replies().map(|reply| reply.time_ms).max()?),
+            regions: regions.collect(),
+            last_retirement: last_retirement.filter(|_| !replaced.contains(&SecretKind::Authority)),
+            is_rekeying: replaced.contains(&SecretKind::SigningKey),
+        })
+    }
+
+    async fn deliver(&mut self, fact: DeploymentFact) -> Delivery {
+        let mut delivery = Delivery::default();
+        let Some(first) = self.0.first() else {
+            return delivery;
+        };
+        let order = first.view.order(OrderedAction::Deployment(fact));
+        let signed = match first.client.sign_order(&order) {
+            Ok(signed) => signed,
+            Err(error) => {
+                delivery.failures.push(format!("any Region: {error}"));
+                return delivery;
+            }
+        };
+        let able = self.0.iter_mut().filter(|it| it.exposures.is_some());
+        let results = able.map(async |Responder { client, view, .. }| {
+            let result = DeploymentView::after(client, Some(signed.clone())).await;
+            (view.region.clone(), result)
+        });
+        for (region, result) in join_all(results).await {
+            match result {
+                Ok(_) => delivery.accepted.extend([region]),
+                Err(error) => delivery.failures.push(format!("{region}: {error}")),
+            }
+        }
+        delivery
+    }
+
+    fn directory(&self) -> Option<&Directory> {
+        let directories = self.0.iter().map(|it| &it.view.directory);
+        directories.max_by_key(|directory| directory.generation)
+    }
+
+    fn replies(&self) -> impl Iterator<Item = &ExposuresReply> {
+        self.0.iter().flat_map(|it| &it.exposures)
+    }
+}
+
+impl Responder {
+    async fn query(mut client: AdminClient) -> Result<Self, OperatorError> {
+        let view = DeploymentView::of(&mut client).await?;
+        let exposures = match Level::from(view.reply.level) >= Level::THEFT_ORDERS {
+            true => Some(client.exposures(Default::default()).await?),
+            false => None,
+        };
+        Ok(Self {
+            status: client.status(Default::default()).await?,
+            client,
+            view,
+            exposures,
+        })
+    }
+}
+
+fn key_names(status: &NodeStatus) -> Option<RegionKeyNames> {
+    let signing_key = hex::decode(&status.known_signing_key).ok()?;
+    let root_keys = status.root_keys.iter().map(|name| name.parse().ok());
+    Some(RegionKeyNames {
+        signing_key: VerifyingKey(signing_key.try_into().ok()?),
+        root_keys: root_keys.collect::<Option<_>>()?,
+        domain_version: status.domain_keys.last().map(|key| key.version),
+    })
+}
