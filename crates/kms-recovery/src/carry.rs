@@ -6,8 +6,8 @@
 use kms_crypto::{DomainKey, sigv4::SigningSecret};
 use kms_os::{error::cannot_create, system::OsEntropy};
 use kms_state::{
-    ControlRecord, IdentityChange, IdentityKey, IdentityRecord, Key, Lifecycle, MaterialInfo,
-    Membership, Notice, Phase, Register, Rotation, State, StopOrder,
+    ControlRecord, DeploymentOrder, IdentityChange, IdentityKey, IdentityRecord, Key, Lifecycle,
+    MaterialInfo, Membership, Notice, Phase, Register, Rotation, State, StopOrder,
     iam::{AccessKeyOwner, SecretFingerprint},
 };
 use kms_types::{CustomerKeyManager, Epoch, KeyId, MaterialId, RecordVersion, Region};
@@ -28,7 +28,8 @@ pub(crate) struct CarryOver {
     retired_secrets: BTreeSet<(String, SecretFingerprint)>,
     /// The access keys whose present secret is among those.
     withdrawn_secrets: BTreeSet<String>,
-    thefts: BTreeMap<Region, Vec<(String, Notice)>>,
+    thefts: Vec<DeploymentOrder>,
+    exposures: BTreeMap<Region, Vec<(String, Notice)>>,
 }
 
 #[derive(Debug)]
@@ -51,8 +52,9 @@ impl CarryOver {
             Extra::SecretRetired(id, secret) => {
                 self.retired_secrets.extend([(id.clone(), secret.clone())])
             }
-            Extra::Theft(name, notice) => {
-                let notices = self.thefts.entry(from.region().clone()).or_default();
+            Extra::Theft(order) => self.thefts.push(DeploymentOrder::clone(order)),
+            Extra::Exposure(name, notice) => {
+                let notices = self.exposures.entry(from.region().clone()).or_default();
                 notices.push((name.clone(), notice.clone()));
             }
             Extra::Replica(_) | Extra::DeletionCancelled(_) | Extra::Other { .. } => {}
@@ -189,7 +191,9 @@ impl CarryOver {
         state: &mut State,
         region: &Region,
     ) -> Result<(), RecoveryError> {
-        *state = state.with_stop_orders(&self.stops);
+        *state = state
+            .with_stop_orders(&self.stops)
+            .with_thefts(&self.thefts);
         for (_, id) in self.disabled.iter().filter(|it| it.0 == *region) {
             if let Some(key) = state.key(id).cloned() {
                 state.recover_key(Key {
@@ -199,7 +203,7 @@ impl CarryOver {
                 });
             }
         }
-        if let Some(notices) = self.thefts.get(region) {
+        if let Some(notices) = self.exposures.get(region) {
             state.change_notices(notices, &[]);
         }
         // A witness has no identity records.

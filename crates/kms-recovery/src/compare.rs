@@ -4,8 +4,9 @@
 //! in the digests of the state at which the two histories forked.
 
 use kms_state::{
-    ControlRecord, IdentityKey, IdentityRecord, Key, Lifecycle, MaterialStatus, Notice, Register,
-    RestrictionStage, State, StopOrder,
+    ControlRecord, DeploymentFact, DeploymentOrder, IdentityKey, IdentityRecord, Key, Lifecycle,
+    MaterialStatus, Notice, Register, RestrictionStage, State, StateTable, StopOrder, TheftId,
+    encode,
     iam::{AccessKeyStatus, PolicyDocument, SecretFingerprint},
 };
 use kms_types::{KeyArn, KeyId, MaterialId};
@@ -15,9 +16,10 @@ use std::{
 };
 
 use crate::digests::{
-    accounts_keys, active_materials, credentials, digest, grant_digest, has_changed_twice,
-    identity_digest, is_member, lifecycle_digest, notice_digest, permissions, policy_digest,
-    record_digest, retired_secrets, retirement_digest, stop_digest,
+    accounts_keys, active_materials, alias_digest, credentials, digest, grant_digest,
+    has_changed_twice, identity_digest, is_member, lifecycle_digest, notice_digest, permissions,
+    policy_digest, record_digest, retired_secrets, retirement_digest, retirements, stop_digest,
+    tag_digest, undone_digest,
 };
 
 /// Something that only the other state has.
@@ -34,8 +36,9 @@ pub(crate) enum Extra {
     AccessKeyDeleted(String),
     /// An earlier secret of a configured access key.
     SecretRetired(String, SecretFingerprint),
-    /// The notice of one stolen secret, with its name.
-    Theft(String, Notice),
+    Theft(Box<DeploymentOrder>),
+    /// The notice of one secret that was reported as stolen below feature level 8, with its name.
+    Exposure(String, Notice),
     /// A denial that is never carried over.
     Other {
         item: String,
@@ -101,11 +104,9 @@ pub(crate) fn compare(
         registers,
         found: Vec::new(),
     };
-    accounts_keys(other).for_each(|key| comparison.materials(key));
-    accounts_keys(own).for_each(|key| comparison.key_denials(key));
-    comparison.identities();
-    comparison.secrets();
-    comparison.operator_denials();
+    for table in StateTable::ALL {
+        comparison.table(*table);
+    }
     comparison.found
 }
 
@@ -132,6 +133,61 @@ pub(crate) fn policy_gain(own: (&State, &Key), other: (&State, &Key)) -> Option<
 }
 
 impl<'a> Comparison<'a> {
+    /// There is no `_` arm, so that a new table does not compile until it is classified.
+    fn table(&mut self, table: StateTable) {
+        use StateTable as T;
+        match table {
+            // Carried with a flag where that gives nobody access, and otherwise named.
+            T::keys => {
+                accounts_keys(self.other).for_each(|key| self.materials(key));
+                accounts_keys(self.own).for_each(|key| self.key_denials(key));
+                self.tags();
+            }
+            T::identity => {
+                self.identities();
+                self.retired_secrets();
+            }
+            T::stop_orders => self.stops(),
+            T::deployment_orders => {
+                self.thefts();
+                self.retirements(&["authority"]);
+            }
+            // The notices that are not compared only silence an alarm, or follow from an order.
+            T::notices => self.exposures(),
+
+            // Named.
+            T::aliases => self.aliases(),
+            T::successions => self.retirements(&["root key", "domain key"]),
+            T::meta => self.operators_and_isolation(),
+            T::profiles => self.credentials(),
+            T::undone_identities => self.undone_identities(),
+            // Named together with their keys.
+            T::grants | T::registers | T::destroyed_ids | T::backing_keys => {}
+            // Named through `successions`, which records every replacement.
+            T::domain_keys => {}
+            // Named by `State::restoration_effects`: every store must be connected again.
+            T::key_stores => {}
+
+            // Harmless: positions and proofs end with their incarnation.
+            T::record_evidence
+            | T::peer_positions
+            | T::proven_directories
+            | T::signed_positions
+            | T::leaderships
+            | T::histories => {}
+            // Harmless: these record what happened, and grant nothing.
+            T::proposals
+            | T::token_logins
+            | T::usage
+            | T::service_events
+            | T::access_key_usage
+            | T::audit_outbox => {}
+            // Harmless: no membership is recovered, and the choice of a history has read these in
+            // every source.
+            T::seen_states | T::former_nodes | T::readmissions | T::node_secrets => {}
+        }
+    }
+
     fn add(&mut self, extra: Extra, fact: Fact, is_certain: bool) {
         self.found.push(Difference {
             extra,
@@ -305,7 +361,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    fn secrets(&mut self) {
+    fn retired_secrets(&mut self) {
         let Self { own, other, .. } = *self;
         for (id, secret) in retired_secrets(other) {
             if !own.identity().retired_secrets(&id).contains(&secret) {
@@ -313,16 +369,93 @@ impl<'a> Comparison<'a> {
                 self.add(Extra::SecretRetired(id, secret), fact, true);
             }
         }
-        for (name, notice) in other.notices() {
-            if *notice != Notice::KeptOut && own.notice(name).is_none() {
+    }
+
+    fn exposures(&mut self) {
+        let Self { own, other, .. } = *self;
+        for (name, notice) in other.exposure_notices() {
+            if own.notice(name).is_none() {
                 let fact = Fact::Has(notice_digest(name, notice));
                 // The own history may have seen it, and replaced or acknowledged the secret.
-                self.add(Extra::Theft(name.clone(), notice.clone()), fact, false);
+                self.add(Extra::Exposure(name.clone(), notice.clone()), fact, false);
             }
         }
     }
 
-    fn operator_denials(&mut self) {
+    /// Closed thefts count too, and acknowledgements do not: the own history has the old secrets.
+    fn thefts(&mut self) {
+        let Self { own, other, .. } = *self;
+        for (_, order) in other.deployment_orders() {
+            if matches!(order.fact, DeploymentFact::Theft(_)) && !own.has_deployment_order(order) {
+                let fact = Fact::Has(digest("theft", TheftId::of(&order.signed)));
+                self.add(Extra::Theft(Box::new(order.clone())), fact, true);
+            }
+        }
+    }
+
+    fn retirements(&mut self, kinds: &[&str]) {
+        let Self { own, other, .. } = *self;
+        let known = BTreeSet::from_iter(retirements(own));
+        for (kind, name) in retirements(other).filter(|it| !known.contains(it)) {
+            if kinds.contains(&kind) {
+                let fact = Fact::Has(digest("retirement", name));
+                self.name(kind, "was replaced", fact, true);
+            }
+        }
+    }
+
+    fn aliases(&mut self) {
+        let Self { own, other, .. } = *self;
+        let is_used_by_iam = identities_mention(own, "alias");
+        for ours in own.aliases() {
+            let theirs = other.alias(ours.account, &ours.name);
+            let is_used = |key: &Key| is_used_by_iam || mentions(key.policy.document(), "alias");
+            if theirs.is_none_or(|theirs| theirs.target != ours.target)
+                && own.key(&ours.target).is_some_and(|key| is_used(key))
+            {
+                let what = format!("lacks {}, by which a policy may allow access", ours.name);
+                self.name(ours.target, what, Fact::Lacks(alias_digest(ours)), false);
+            }
+        }
+    }
+
+    fn tags(&mut self) {
+        let Self { own, other, .. } = *self;
+        let is_used_by_iam = identities_mention(own, "resourcetag");
+        for ours in accounts_keys(own) {
+            let is_used = || is_used_by_iam || mentions(ours.policy.document(), "resourcetag");
+            let theirs = other.key(&ours.id);
+            let Some(theirs) = theirs.filter(|theirs| theirs.tags != ours.tags && is_used()) else {
+                continue;
+            };
+            // A policy may allow access by a tag, or deny it.
+            let lacks =
+                |key: &Key, (name, value): (&String, &String)| key.tags.get(name) != Some(value);
+            let digest = |tag| tag_digest(ours.id, tag);
+            let removed = ours.tags.iter().filter(|tag| lacks(theirs, *tag));
+            let added = theirs.tags.iter().filter(|tag| lacks(ours, *tag));
+            let facts = removed.map(digest).map(Fact::Lacks);
+            for fact in facts.chain(added.map(digest).map(Fact::Has)) {
+                self.name(
+                    ours.id,
+                    "has other tags, which a policy may test",
+                    fact,
+                    false,
+                );
+            }
+        }
+    }
+
+    fn undone_identities(&mut self) {
+        let Self { own, other, .. } = *self;
+        let known = BTreeSet::from_iter(own.undone_identities());
+        for key in other.undone_identities().filter(|key| !known.contains(key)) {
+            let fact = Fact::Has(undone_digest(key));
+            self.name(key, "has a change that a promotion undid", fact, false);
+        }
+    }
+
+    fn stops(&mut self) {
         let Self { own, other, .. } = *self;
         for (_, order) in other.stop_orders_after(0) {
             if order.stage != RestrictionStage::Lifted
@@ -340,6 +473,10 @@ impl<'a> Comparison<'a> {
                 }
             }
         }
+    }
+
+    fn operators_and_isolation(&mut self) {
+        let Self { own, other, .. } = *self;
         for key in other
             .revoked_operators()
             .keys()
@@ -360,7 +497,10 @@ impl<'a> Comparison<'a> {
                 false,
             );
         }
-        if let Some((ours, theirs)) = credentials(own).zip(credentials(other)) {
+    }
+
+    fn credentials(&mut self) {
+        if let Some((ours, theirs)) = credentials(self.own).zip(credentials(self.other)) {
             for id in ours.difference(&theirs) {
                 self.name(
                     id,
@@ -371,6 +511,18 @@ impl<'a> Comparison<'a> {
             }
         }
     }
+}
+
+/// Returns `true` if a policy may use a condition key that contains the lowercase `word`.
+fn mentions(policy: &str, word: &str) -> bool {
+    // A JSON escape could spell the word.
+    policy.to_lowercase().contains(word) || policy.contains("\\u")
+}
+
+fn identities_mention(state: &State, word: &str) -> bool {
+    let records = state.identity().all();
+    let mut policies = records.filter_map(|stored| permissions(&stored.record));
+    policies.any(|record| mentions(&String::from_utf8_lossy(&encode(&record)), word))
 }
 
 /// Returns `false` if `theirs` is `ours`, or only adds permissions to it.

@@ -1,8 +1,8 @@
 //! The facts of a state, as the digests that a recovered Region stores.
 
 use kms_state::{
-    ControlRecord, Grant, IdentityKey, IdentityRecord, Key, Lifecycle, MaterialStatus, Notice,
-    State, StopOrder, encode, iam::SecretFingerprint,
+    Alias, ControlRecord, Grant, IdentityKey, IdentityRecord, Key, Lifecycle, MaterialStatus,
+    Notice, State, StopOrder, encode, iam::SecretFingerprint,
 };
 use kms_types::{AccountId, KeyId, MaterialId};
 use std::{collections::BTreeSet, fmt::Display};
@@ -20,6 +20,7 @@ pub(crate) fn digests(state: &State) -> BTreeSet<u64> {
             policy_digest(key),
         ]);
         all.extend(lifecycle_digest(key));
+        all.extend(key.tags.iter().map(|tag| tag_digest(key.id, tag)));
         all.extend(active_materials(key).map(|id| digest("material", id)));
         all.extend(state.grants_of(key.id, None).map(|it| grant_digest(it)));
         let is_member = state
@@ -42,9 +43,13 @@ pub(crate) fn digests(state: &State) -> BTreeSet<u64> {
     all.extend(retired_secrets(state).map(|(_, secret)| retirement_digest(&secret)));
     all.extend(
         state
-            .notices()
+            .exposure_notices()
             .map(|(name, notice)| notice_digest(name, notice)),
     );
+    all.extend(state.thefts().map(|(id, _)| digest("theft", id)));
+    all.extend(retirements(state).map(|(_, what)| digest("retirement", what)));
+    all.extend(state.aliases().map(|alias| alias_digest(alias)));
+    all.extend(state.undone_identities().map(undone_digest));
     all.extend(state.isolated().map(|it| digest("isolated", it)));
     all.extend(
         credentials(state)
@@ -147,6 +152,31 @@ pub(crate) fn retired_secrets(state: &State) -> impl Iterator<Item = (String, Se
 
 pub(crate) fn retirement_digest(secret: &SecretFingerprint) -> u64 {
     digest("retired secret", secret.as_str())
+}
+
+/// Returns each root key, domain key and authority that was given up, as its kind and a unique name.
+pub(crate) fn retirements(state: &State) -> impl Iterator<Item = (&'static str, String)> {
+    let root_keys = state.retired_root_keys().into_iter();
+    // Two histories count their domain keys alike, but replace them at different times.
+    let versions = 0..state.domain_versions().last().copied().unwrap_or(0);
+    let replaced = versions.filter_map(|version| state.domain_key_replaced_at(version));
+    let authorities = state.trust_root().into_iter().flat_map(|it| &it.retired);
+    root_keys
+        .map(|key| ("root key", key.to_string()))
+        .chain(replaced.map(|at| ("domain key", at.as_millis().to_string())))
+        .chain(authorities.map(|(pem, _)| ("authority", pem.clone())))
+}
+
+pub(crate) fn alias_digest(alias: &Alias) -> u64 {
+    digest("alias", format!("{} {}", alias.name, alias.target))
+}
+
+pub(crate) fn tag_digest(key: KeyId, tag: (&String, &String)) -> u64 {
+    digest("tag", hex::encode(encode(&(key, tag))))
+}
+
+pub(crate) fn undone_digest(key: &IdentityKey) -> u64 {
+    digest("undone", hex::encode(encode(key)))
 }
 
 pub(crate) fn notice_digest(name: &str, notice: &Notice) -> u64 {

@@ -8,8 +8,8 @@ use kms_node::backup::restore::{Recovered, apply};
 use kms_os::system::OsEntropy;
 use kms_region::{OrderAuthority, deployment_orders, stop::verify_orders};
 use kms_state::{
-    Command, ControlRecord, Key, Level, Lifecycle, MaterialStatus, Register, RestrictionStage,
-    State,
+    Command, ControlRecord, DeploymentFact, Key, Level, Lifecycle, MaterialStatus, Register,
+    RestrictionStage, State,
 };
 use kms_types::{AccountId, KeyId, MaterialId, Region};
 use std::{collections::BTreeMap, sync::Arc};
@@ -213,6 +213,10 @@ impl<'a> Sources<'a> {
         for source in self.states() {
             state.apply_deployment_orders(&[], &source.revoked_operators());
         }
+        let orders = self.states().flat_map(State::deployment_orders);
+        let thefts = orders.filter(|(_, order)| matches!(order.fact, DeploymentFact::Theft(_)));
+        let thefts: Vec<_> = thefts.map(|(_, order)| order.clone()).collect();
+        state.apply_deployment_orders(&thefts, &BTreeMap::new());
         let mut stops = Vec::new();
         for (_, order) in self.states().flat_map(|source| source.stop_orders_after(0)) {
             match order.stage {

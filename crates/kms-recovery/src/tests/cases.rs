@@ -563,3 +563,67 @@ fn a_second_cautious_recovery_tells_its_precautions_from_denials() {
         [scheduled.to_string()].into()
     );
 }
+
+#[test]
+fn a_theft_crosses_without_its_acknowledgement_and_raises_the_level() {
+    use kms_state::{DeploymentFact, Level, StolenItem, TheftAcknowledgement, TheftReport};
+    let mut fork = Fork::new();
+    let site = &mut fork.production[1];
+    site.run(Command::RaiseLevel { to: Level::NEWEST });
+    site.order(DeploymentFact::Theft(Box::new(TheftReport {
+        item: StolenItem::Kit,
+        at: kms_types::Timestamp::from_millis(u64::MAX),
+        regions: [].into(),
+        last_retirement: None,
+        is_rekeying: false,
+    })));
+    let (theft, _) = site.state.thefts().next().unwrap();
+    site.order(DeploymentFact::Acknowledgement(TheftAcknowledgement {
+        thefts: [theft].into(),
+        names: vec!["domain-key".into()],
+    }));
+    for (carry_denials, kind) in [(false, "works_again"), (true, "carried")] {
+        let request = RecoveryRequest {
+            carry_denials,
+            ..choosing(&fork.lab[0], &fork.lab)
+        };
+        let plan = fork.operator.plan(&request, fork.backups()).unwrap();
+        let named = findings(&plan, fork.lab[1].region(), kind, "is reported");
+        assert_eq!(named, ["theft".to_owned()].into());
+        for site in execute(plan, &fork.lab, false, &mut fork.dice) {
+            assert_eq!(site.state.stolen_keys(theft).is_some(), carry_denials);
+            assert_eq!(site.state.acknowledgements(theft).count(), 0);
+        }
+    }
+}
+
+#[test]
+fn a_replaced_domain_key_and_the_tags_that_a_policy_tests_are_named() {
+    let mut fork = Fork::new();
+    let next = kms_crypto::DomainKey::generate(2, &mut fork.dice);
+    let wrapped = vec![world::root_key().wrap_domain_key(&next, &mut fork.dice)];
+    fork.production[0].run(Command::AddDomainKey { wrapped });
+    let change_key = |site: &mut Site, change: &dyn Fn(&mut kms_state::Key)| {
+        let mut key = kms_state::Key::clone(site.state.key(&fork.key).unwrap());
+        change(&mut key);
+        site.state.recover_key(key);
+    };
+    change_key(&mut fork.production[0], &|key| {
+        key.tags = [("frozen".into(), "yes".into())].into()
+    });
+    for is_tested in [false, true] {
+        if is_tested {
+            let condition =
+                r#""Condition": {"Null": {"aws:ResourceTag/frozen": "true"}}, "Effect""#;
+            let policy = world::policy(false)
+                .document()
+                .replace(r#""Effect""#, condition);
+            change_key(&mut fork.lab[0], &|key| key.policy = policy.clone().into());
+        }
+        let request = choosing(&fork.lab[0], &fork.lab);
+        let plan = fork.operator.plan(&request, fork.backups()).unwrap();
+        let named = |text| findings(&plan, fork.lab[0].region(), "works_again", text);
+        assert_eq!(named("was replaced"), ["domain key".to_owned()].into());
+        assert_eq!(named("has other tags").len(), usize::from(is_tested));
+    }
+}

@@ -299,6 +299,21 @@ impl Site {
             .change(|it| it.stops.extend([((key, nonce), is_lifted)]));
     }
 
+    pub(super) fn order(&mut self, fact: DeploymentFact) {
+        let action = kms_region::OrderedAction::Deployment(fact);
+        let signed = SignedOrder {
+            order: kms_admin::deployment::order(deployment(), self.region(), action).encode(),
+            certificate: Vec::new(),
+            signature: Vec::new(),
+        };
+        let verified =
+            kms_region::deployment_orders::verify(&self.state, &super::AnyOperator, &[signed]);
+        self.run(Command::ApplyDeploymentOrders {
+            orders: verified.orders,
+            revoked: [].into(),
+        });
+    }
+
     pub(super) fn toggle_access_key(&mut self, id: &str) {
         let mut change = IdentityChange::default();
         match self.state.identity().access_key(id) {

@@ -215,7 +215,7 @@ impl Assessment<'_> {
             Extra::SecretRetired(..) if !self.plan.can_change_identities() => {
                 Remedy::Manual("check that the identity home has replaced it too")
             }
-            Extra::Theft(..) if merged.level() < Level::NOTICES => {
+            Extra::Theft(_) | Extra::Exposure(..) if merged.level() < Level::NOTICES => {
                 Remedy::Manual("raise the feature level, and report it again")
             }
             // The operator has declined these before, or has lifted them since.
@@ -223,7 +223,8 @@ impl Assessment<'_> {
             | Extra::Disabled(_)
             | Extra::AccessKeyDeleted(_)
             | Extra::SecretRetired(..)
-            | Extra::Theft(..)
+            | Extra::Theft(_)
+            | Extra::Exposure(..)
                 if request.carry_from.is_empty() && ancestry::is_settled(merged, &from.data) =>
             {
                 Remedy::Excluded {
@@ -235,7 +236,8 @@ impl Assessment<'_> {
             | Extra::Disabled(_)
             | Extra::AccessKeyDeleted(_)
             | Extra::SecretRetired(..)
-            | Extra::Theft(..) => with_flag(request.carry_denials, "--carry-denials"),
+            | Extra::Theft(_)
+            | Extra::Exposure(..) => with_flag(request.carry_denials, "--carry-denials"),
             Extra::Other { .. } => Remedy::Manual("repeat that after the recovery"),
         })
     }
