@@ -154,7 +154,7 @@ pub(crate) fn retirement_digest(secret: &SecretFingerprint) -> u64 {
     digest("retired secret", secret.as_str())
 }
 
-/// Returns each root key, domain key and authority that was given up, as its kind and a unique name.
+/// Returns each root key, domain key and authority that was given up, with a unique name.
 pub(crate) fn retirements(state: &State) -> impl Iterator<Item = (&'static str, String)> {
     let root_keys = state.retired_root_keys().into_iter();
     // Two histories count their domain keys alike, but replace them at different times.

@@ -114,8 +114,10 @@ impl Admin {
         if notices.is_empty() && state.thefts().next().is_none() {
             return Ok(BTreeSet::new());
         }
-        let (keys, state) = (self.access_keys.clone(), state.clone());
-        let (region, has_issuer) = (self.config.region.clone(), self.config.tls.issuer.is_some());
+        let keys = self.access_keys.clone();
+        let state = state.clone();
+        let region = self.config.region.clone();
+        let has_issuer = self.config.tls.issuer.is_some();
         aside(move || {
             notices.retain(|notice| keys.is_exposed(&state, notice));
             let mut exposed = exposures(&state, &keys.node_secrets(&state, has_issuer));

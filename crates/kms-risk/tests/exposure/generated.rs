@@ -40,7 +40,8 @@ fn what_a_thief_can_use_is_listed_and_the_procedure_empties_the_list() {
         for step in 0..12 {
             let regions = world.regions();
             let mut pick = || regions[usize::from(below(regions.len().try_into().unwrap()))];
-            let (at, responding) = (pick(), [pick(), pick()]);
+            let at = pick();
+            let responding = [pick(), pick()];
             let is_replica = at != PRIMARY && world.record().is_member(&region(at));
             match below(8) {
                 0 | 1 => {

@@ -80,7 +80,7 @@ impl State {
         self.note_lockouts(Some(theft));
     }
 
-    /// Called whenever the directory may have changed, and with each report that has just `arrived`.
+    /// Called whenever the directory may have changed, and when a report has `arrived`.
     pub(crate) fn note_lockouts(&mut self, arrived: Option<TheftId>) {
         let mut notices = Vec::new();
         for (theft, report) in self.thefts() {
