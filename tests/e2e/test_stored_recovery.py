@@ -158,6 +158,31 @@ def test_a_theft_a_new_root_secret_and_backup_signatures_hold_before_and_after_t
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("release", ["1b2fee98"])
+def test_a_region_at_level_7_gets_a_report_that_it_missed_when_its_level_is_raised(stolen):
+    with stolen.deployment(stolen.clock()) as site:
+        late = next(region for region in site.regions if region != HOME)
+
+        def run(*arguments):
+            return site.run("secrets", *arguments, *site.operator_flags(), check=False)
+
+        def regions_listing(kind):
+            return [region for it in theft.exposed(site) if it["kind"] == kind for region in it["regions"]]
+
+        raise_feature_level(site, HOME)
+        site.nodes[late].kill()
+        assert f"The theft is recorded in {HOME}" in run("--stolen-kit").stderr
+        site.nodes[late].start()
+        assert late in regions_listing("domain-key"), "the home lists it meanwhile"
+        assert late not in regions_listing("authority")
+
+        raise_feature_level(site, late)
+        wait_until(lambda: late in regions_listing("authority"), "the report arrives")
+        assert run("--acknowledge", "access-key").returncode == 0
+        assert not regions_listing("access-key"), "that covers the order and the release's notices"
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("release", releases.since("1b2fee98"))
 def test_a_recovery_keeps_the_theft_open_and_the_old_root_secret_refused(stolen, release):
     shutil.rmtree(stolen.directory)

@@ -81,8 +81,8 @@ def test_an_alarm_stays_until_no_copied_secret_works(tmp_path, stolen):
         made = site.client("sts", WEST, user).get_session_token()["Credentials"]
         session = site.kms(WEST, (made["AccessKeyId"], made["SecretAccessKey"], made["SessionToken"]))
         site.root_key = (root[0], root[1][::-1])
+        expect(site, "sessions", "credential", "access-key", "key-material")
         for node in site.of(EAST):
-            expect(site, "sessions", "credential", "access-key", "key-material")
             node.config.write_text(node.config.read_text().replace(root[1], site.root_key[1]))
             node.kill()
             site.start(node)

@@ -1,0 +1,91 @@
+"""A theft is recorded while Regions are down, and stays open after the robbed Region is gone."""
+
+import pytest
+
+from harness import releases, settings
+from harness.cluster import wait_until
+from harness.production import EAST, WEST, WITNESS, Production
+
+ALARM = "stolen secrets still work"
+
+
+def listed(site):
+    return {secret["kind"]: secret for secret in site.json("secrets", check=False)["exposed"]}
+
+
+def wait_for_alarm(site, region):
+    wait_until(lambda: ALARM in str(site.views().get(region, {}).get("alarms")), f"{region} knows of the theft")
+
+
+def test_a_kit_that_cannot_be_replaced_yet_is_reported_and_the_witness_learns_it_later(tmp_path):
+    with Production(tmp_path, {EAST: 1, WITNESS: 1}, scheduled_backups=False) as site:
+        site.kill(WITNESS)
+        said = site.fails("kit", "replace", "--kit", site.kit, "--output", site.path("authority"), "--stolen")
+        assert f"The theft is recorded in {EAST}" in said
+        assert {"authority", "domain-key", "credential"} <= listed(site).keys()
+        site.fails("secrets", "--acknowledge", "old-data")
+
+        site.start(*site.of(WITNESS))
+        wait_for_alarm(site, WITNESS)
+        site.kill(EAST)
+        kinds = listed(site).keys()
+        assert "domain-key" in kinds and "old-data" not in kinds
+        assert "old-data" in site.fails("secrets", "--stolen-kit")
+        assert "old-data" in listed(site), "an acknowledgement covers no later theft"
+
+
+def test_the_material_of_a_region_whose_only_machine_was_taken_is_listed_until_it_is_rotated(tmp_path):
+    with Production(tmp_path, scheduled_backups=False) as site:
+        shared = site.create_key(EAST, WEST)
+        site.create_key(EAST)
+        _, (stolen_access_key, _) = site.create_user(EAST)
+        site.kill(WEST)
+        assert "not recorded" in site.fails("secrets", "--stolen-node", "sa-east-1")
+        assert f"The theft is recorded in {WITNESS}, {EAST}" in site.fails("secrets", "--stolen-node", WEST)
+        assert "The theft is recorded" in site.fails("region", "rekey", WEST, "--stolen")
+        site.client("iam", EAST).create_access_key()
+        secrets = listed(site)
+        assert secrets["signing-key"]["regions"] == [WEST]
+        assert secrets["access-key"]["ids"] == [stolen_access_key]
+
+        site.run("region", "remove", WEST, "--in", EAST, "--confirm", WEST)
+
+        def has_no_replica():
+            metadata = site.kms(EAST).describe_key(KeyId=shared)["KeyMetadata"]
+            return not metadata["MultiRegionConfiguration"]["ReplicaKeys"]
+
+        wait_until(has_no_replica, "the key has dropped the Region")
+        assert listed(site)["key-material"]["ids"] == [shared]
+        site.kms(EAST).schedule_key_deletion(KeyId=shared)
+        assert listed(site)["key-material"]["ids"] == [shared], "the deletion can be cancelled"
+        site.kms(EAST).cancel_key_deletion(KeyId=shared)
+        site.kms(EAST).enable_key(KeyId=shared)
+        site.rotate(shared, EAST)
+        secrets = listed(site)
+        assert "key-material" not in secrets and secrets["old-data"]["regions"] == [WEST]
+
+
+@pytest.mark.full
+def test_a_region_of_the_previous_release_gets_the_report_when_its_level_is_raised(tmp_path):
+    with Production(tmp_path, {EAST: 1, WEST: 1}, binary=releases.binary("1b2fee98"), scheduled_backups=False) as site:
+        previous = site.binary
+
+        def upgrade(region):
+            site.binary = settings.BINARY
+            site.kill(region)
+            site.start(*site.of(region))
+            command = ["region", "upgrade", "--in", region, "--confirm", region]
+            wait_until(lambda: not site.run(*command, check=False).returncode, f"{region} has the new level")
+
+        upgrade(EAST)
+        site.kill(WEST)
+        site.fails("secrets", "--stolen-node", WEST)
+        site.binary = previous
+        site.start(*site.of(WEST))
+        site.binary = settings.BINARY
+        site.create_key(EAST, WEST)
+        assert not site.view(WEST)["alarms"]
+        assert listed(site)["domain-key"]["regions"] == [WEST]
+
+        upgrade(WEST)
+        wait_for_alarm(site, WEST)
