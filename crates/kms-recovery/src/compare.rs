@@ -174,13 +174,16 @@ impl<'a> Comparison<'a> {
             | T::proven_directories
             | T::signed_positions
             | T::leaderships
-            | T::histories => {}
+            | T::histories
+            | T::identity_proofs
+            | T::identity_confirmations => {}
             // Harmless: these record what happened, and grant nothing.
             T::proposals
             | T::token_logins
             | T::usage
             | T::service_events
             | T::access_key_usage
+            | T::takeovers
             | T::audit_outbox => {}
             // Harmless: no membership is recovered, and the choice of a history has read these in
             // every source.

@@ -81,8 +81,8 @@ pub use small_map::SmallMap;
 pub use state::{
     AuditDraft, AuditEventId, Deadline, History, HistoryOrigin, IdentityConfirmations,
     IdentityProof, IdentitySafety, InStore, NodeReadmission, Notice, OutboxEntry, Restoration,
-    RestorationEffect, RestoredKeys, RestoredPlace, SeenRole, SeenState, State, StateTable, Takeover,
-    named_grant_id,
+    RestorationEffect, RestoredKeys, RestoredPlace, SeenRole, SeenState, State, StateTable,
+    Takeover, named_grant_id,
 };
 pub use stop::{KeyAccess, Restriction, RestrictionKind, RestrictionStage, StopOrder};
 pub use theft::{

@@ -183,7 +183,7 @@ async fn replace_keys(
              exposed. Run another, or acknowledge them if no stolen node had them."
         );
         Theft::of_node(&args.region, &after)
-            .report_except(access, &[])
+            .report(access, &[])
             .await;
     }
     files.finish()?;
