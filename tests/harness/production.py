@@ -153,6 +153,11 @@ class Production:
     def placed(self, region: str, size: int = 1) -> str:
         return f"{region}={','.join(itertools.islice(self.hosts, size))}"
 
+    def command(self, *arguments: object, operator: pathlib.Path | None = None) -> tuple[list[str], dict[str, str]]:
+        """Returns the words and the environment of an operator's command."""
+        environment = {**os.environ, "MERIDIAN_OPERATOR": str(operator or self.operator)}
+        return [str(word) for word in (self.binary, *arguments)], environment
+
     def run(
         self,
         *arguments: object,
@@ -160,8 +165,8 @@ class Production:
         operator: pathlib.Path | None = None,
         variables: dict[str, str] | None = None,
     ) -> subprocess.CompletedProcess[str]:
-        environment = {**os.environ, "MERIDIAN_OPERATOR": str(operator or self.operator), **(variables or {})}
-        command = [str(word) for word in (self.binary, *arguments)]
+        command, environment = self.command(*arguments, operator=operator)
+        environment |= variables or {}
         self.before_command(command, environment)
         done = subprocess.run(
             command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=240, check=False
@@ -272,15 +277,15 @@ class Production:
         until("ok", self.kms(primary).rotate_key_on_demand, KeyId=key)
         wait_until(lambda: current() != before, f"the rotation of {key}")
 
-    def create_user(self, home: str) -> tuple[str, AccessKey]:
-        """Returns the name and the access key of a user who may call KMS in every Region."""
+    def create_user(self, home: str, regions: Sequence[str] = ()) -> tuple[str, AccessKey]:
+        """Returns the name and the access key of a user, once it can call KMS in `regions`, by default in all."""
         iam, name = self.client("iam", home), f"user-{next(self.names)}"
         until("ok", iam.create_user, UserName=name)
         policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "kms:*", "Resource": "*"}]}
         iam.put_user_policy(UserName=name, PolicyName="kms", PolicyDocument=json.dumps(policy))
         made = iam.create_access_key(UserName=name)["AccessKey"]
         access_key = made["AccessKeyId"], made["SecretAccessKey"]
-        for region in self.data_regions():
+        for region in regions or self.data_regions():
             until("ok", self.kms(region, access_key).list_keys)
         return name, access_key
 
