@@ -162,6 +162,7 @@ PARTS = {
     "chaos-operator-jobs": ["chaos/test_operator_jobs.py", "-n3"],
     "chaos-joins": ["chaos/test_joins.py"],
     "chaos-fallible-operator": ["chaos/test_fallible_operator.py", "-n4"],
+    "chaos-access-jobs": ["chaos/test_access_jobs.py", "-n3"],
     "chaos-soak": ["chaos/test_soak.py", "-s"],
 }
 OUTSIDE_PARTS = without([word for words in PARTS.values() for word in words] + FIRST_COMMAND + MANY_REGIONS)

@@ -38,12 +38,15 @@ class FallibleOperator(Operator):
         self.judge.checked[event] += 1
 
     def interrupt(self, command: list[str], environment: dict[str, str]) -> None:
-        """Sometimes makes an earlier attempt, which is killed or meets the restart of a node."""
-        if not REPEATABLE.match(" ".join(command[1:])) or self.draw.random() < 0.6:
-            return
+        if REPEATABLE.match(" ".join(command[1:])) and self.draw.random() >= 0.6:
+            self.attempt(command, environment)
+
+    def attempt(self, command: list[str], environment: dict[str, str]) -> bool:
+        """Makes an attempt that is killed or meets the restart of a node. Returns whether it was still running."""
         quiet: dict[str, Any] = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.DEVNULL)
         with subprocess.Popen(command, env=environment, **quiet) as attempt:
             time.sleep(self.draw.uniform(0.02, 0.3))
+            was_running = attempt.poll() is None
             node = self.draw.choice([it for it in self.site.nodes if it.process and it.process.poll() is None])
             if self.draw.random() < 0.4:
                 self.count("restart during a job")
@@ -52,6 +55,7 @@ class FallibleOperator(Operator):
             if attempt.poll() is None:
                 self.count("killed command")
             attempt.kill()
+        return was_running
 
     def copy_backups(self) -> None:
         """Makes a complete copy, such as one that is kept offsite."""

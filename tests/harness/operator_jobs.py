@@ -121,7 +121,10 @@ class Operator:
         for job in jobs:
             print(time.strftime("%T"), job, [f"{node.region}/{node.number}" for node in self.site.nodes], flush=True)
             getattr(self, job)()
-            self.judge.check()
+            self.check()
+
+    def check(self) -> None:
+        self.judge.check()
 
     def region(self) -> str:
         return self.draw.choice(self.site.data_regions())

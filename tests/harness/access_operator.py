@@ -1,0 +1,118 @@
+"""An operator whose jobs could give revoked access back: missed nodes, lagging Regions, failbacks and outages."""
+
+import random
+import re
+
+from harness import prediction
+from harness.cluster import wait_until
+from harness.fallible_operator import FallibleOperator
+from harness.production import EAST, SOUTH, WEST, AccessKey, Node, Production, outcome, until
+from harness.revocations import REFUSALS, Revocations, is_safe
+
+ACCESS_JOBS = ("miss_a_node", "promote_behind", "fail_back", "lose_revocation")
+
+
+class AccessOperator(FallibleOperator):
+    """Needs a third data Region, SOUTH, which never becomes the home."""
+
+    def __init__(self, site: Production, draw: random.Random) -> None:
+        super().__init__(site, draw)
+        self.revocations = Revocations(site)
+
+    def check(self) -> None:
+        self.site.wait_ready(*self.site.nodes)
+        prediction.wait_for_agreement(self.site)
+        self.revocations.check(self.home())
+        super().check()
+
+    def home_and_successor(self) -> tuple[str, str]:
+        home = self.home()
+        return home, WEST if home == EAST else EAST
+
+    def create_users(self, home: str) -> dict[str, tuple[str, AccessKey]]:
+        """Returns a user for each way to revoke access."""
+        return {how: self.site.create_user(home) for how in REFUSALS}
+
+    def promote_to(self, lost: str, successor: str) -> None:
+        self.site.run("region", "promote", "--lost", lost, "--to", successor, "--kit", self.site.kit)
+
+    def miss_a_node(self) -> None:
+        """Replaces the root secret in only some files of the home, and lets a node that was missed lead."""
+        site, home = self.site, self.home()
+        nodes = self.draw.sample(site.of(home), len(site.of(home)))
+        edited = nodes[: self.draw.randrange(1, max(2, len(nodes)))]
+        old, new = site.root_key, (site.root_key[0], self.draw.randbytes(20).hex())
+        for node in edited:
+            self.set_root_secret(node, new)
+        self.lead(edited[0])
+        for region in site.data_regions():
+            until("ok", site.kms(region, new).list_keys)
+        site.root_key = new
+        self.revocations.note_replaced(old)
+        if len(nodes) > 1:
+            self.lead(nodes[-1])
+            self.count("a missed node leads")
+
+    def set_root_secret(self, node: Node, root_key: AccessKey) -> None:
+        name, secret = f'access_key_id = "{root_key[0]}"\n', f'secret_access_key = "{root_key[1]}"\n'
+        text = re.sub(r"(?m)^secret_access_key = .*\n", "", node.config.read_text())
+        assert name in text, f"{node.config} has no root credential"
+        node.config.write_text(text.replace(name, name + secret))
+        node.kill()
+        self.site.start(node)
+
+    def lead(self, node: Node) -> None:
+        if len(self.site.of(node.region)) > 1:
+            self.site.run("node", "transfer-leader", node.number, "--in", node.region)
+
+    def promote_behind(self) -> None:
+        self.site.start(*self.site.of(self.lose_home_while_behind()))
+
+    def lose_home_while_behind(self) -> str:
+        """Promotes a Region that lacks revocations which SOUTH has. Returns the former home, which is down."""
+        site, (home, successor) = self.site, self.home_and_successor()
+        users = self.create_users(home)
+        site.kill(successor)
+        for how, user in users.items():
+            self.revocations.revoke(home, user, how)
+        _, newcomer = site.create_user(home, [SOUTH])
+        site.kill(home)
+        site.start(*site.of(successor))
+        self.promote_to(home, successor)
+        # A new home enforces all of it from its first request.
+        self.revocations.assert_refused(site.of(successor)[0])
+        until("ok", site.kms(successor, newcomer).list_keys)
+        self.count("promoted a Region that was behind")
+        return home
+
+    def fail_back(self) -> None:
+        """Fails back to a Region that has only just started, and is interrupted."""
+        site, (home, successor) = self.site, self.home_and_successor()
+        keys = prediction.keys_led_by(site, home)
+        self.lose_home_while_behind()
+        for how in self.draw.sample(sorted(REFUSALS), 2):
+            self.revocations.revoke(successor, site.create_user(successor, [successor, SOUTH]), how)
+        site.start(*site.of(home))
+        command = ["region", "failback", "--to", home, "--kit", site.kit]
+        if self.attempt(*site.command(*command)):
+            self.count("interrupted failback")
+        site.run(*command)
+        self.revocations.assert_refused(site.of(home)[0])
+        prediction.wait_for_agreement(site)
+        assert self.home() == home
+        assert keys <= prediction.keys_led_by(site, home)
+
+    def lose_revocation(self) -> None:
+        """Loses the only Region that has a revocation. The client is warned, and an alarm names the loss."""
+        site, (home, successor) = self.site, self.home_and_successor()
+        user = site.create_user(home)
+        site.kill(successor, SOUTH)
+        assert not is_safe(self.revocations.revoke(home, user)), "only the home has this change"
+        site.kill(home)
+        site.start(*site.of(successor, SOUTH))
+        self.promote_to(home, successor)
+        site.start(*site.of(home))
+        assert outcome(site.kms(successor, user[1]).list_keys) == "ok", "the job has lost nothing"
+        wait_until(lambda: user[1][0] in site.alarms(), "an alarm names the access key", every_s=0.5)
+        self.count("alarmed loss")
+        self.revocations.revoke(successor, user)
