@@ -5,6 +5,7 @@ The rolling upgrade runs two real binaries. The previous one is what MERIDIAN_PR
 release in `PREVIOUS`, built from git history."""
 
 import filecmp
+import itertools
 import json
 import os
 import pathlib
@@ -12,12 +13,14 @@ import re
 
 import pytest
 
-from harness import releases, settings
+from harness import prediction, releases, settings
 from harness.clients import refused, wait_primary, wait_state
 from harness.cluster import wait_until
 from harness.key_stores import external
 from harness.load import Load
 from harness.machines import Machines
+from harness.production import SOUTH, Production, outcome
+from harness.revocations import Revocations, is_safe
 
 REGION, OTHER = "us-east-1", "eu-west-1"
 NODES = [f"{REGION}-node-{number}" for number in (1, 2, 3)]
@@ -27,6 +30,9 @@ SITE = f"{REGION}=127.0.79.1,127.0.79.2,127.0.79.3"
 LOWER_LEVEL_RELEASE = "35d5bb8f"
 NAMED_BINARY = os.environ.get("MERIDIAN_PREVIOUS")
 PREVIOUS = [pytest.param(release, marks=pytest.mark.full) for release in releases.since(LOWER_LEVEL_RELEASE)]
+
+# The releases that record thefts.
+WITH_THEFTS = [pytest.param(release, marks=pytest.mark.full) for release in releases.since("1b2fee98")]
 
 
 @pytest.fixture
@@ -262,3 +268,70 @@ def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous
         machines.start(NODES[0])
     machines.wait_ready()
     assert_same_state(machines)
+
+
+@pytest.mark.parametrize("release", ["MERIDIAN_PREVIOUS"] if NAMED_BINARY else WITH_THEFTS)
+def test_an_upgrade_under_iam_changes_loses_none_and_keeps_an_open_theft(binary, previous, tmp_path):
+    with Production(tmp_path, {REGION: 3, OTHER: 1, SOUTH: 1}, binary=previous, scheduled_backups=False) as site:
+        revocations, (_, stolen) = Revocations(site), site.create_user(REGION)
+        homes = [site.client("iam", node) for node in site.of(REGION)]
+        site.fails("secrets", "--stolen-node", REGION)
+
+        def exposed():
+            answer = site.json("secrets", check=False)
+            return {(it["kind"], name) for it in answer["exposed"] for name in it["ids"] or [""]}
+
+        def replace_access_key(_: int, number: int):
+            """Fails while its node is down. Only a user whose every change was acknowledged is noted."""
+            iam, name = homes[number % len(homes)], f"load-{number}"
+            iam.create_user(UserName=name)
+            old, new = (iam.create_access_key(UserName=name)["AccessKey"] for _ in range(2))
+            iam.delete_access_key(UserName=name, AccessKeyId=old["AccessKeyId"])
+            return [(it["AccessKeyId"], it["SecretAccessKey"]) for it in (old, new)]
+
+        def wait_for_changes():
+            noted = len(load.noted)
+            wait_until(lambda: len(load.noted) >= noted + 2, "IAM changes continue")
+
+        def assert_nothing_is_lost(home: str, *regions: str):
+            nodes = [site.of(region)[-1] for region in regions]
+            revocations.check(home, *nodes)
+            for node, (old, new) in itertools.product(nodes, load.noted):
+                results = [outcome(site.kms(node, it).list_keys) for it in (old, new)]
+                # The user has no policy, so a denial shows that the key is known.
+                assert results == ["UnrecognizedClientException", "AccessDeniedException"], (node.region, old[0])
+
+        theft = exposed()
+        assert ("access-key", stolen[0]) in theft
+        site.binary = settings.BINARY
+        with Load(replace_access_key, workers=1, tolerate=True, pause_s=0.5) as load:
+            # An old home serves a new Region, and then a new home an old Region.
+            for node in site.of(OTHER) + site.of(REGION) + site.of(SOUTH):
+                node.process.terminate()
+                assert node.process.wait(timeout=30) == 0
+                site.start(node)
+                if node.region == REGION:
+                    site.run("node", "transfer-leader", node.number, "--in", REGION)
+                wait_for_changes()
+                revocations.revoke(REGION, site.create_user(REGION))
+                assert theft <= exposed(), f"after the upgrade of {node.directory.name}"
+            for region in site.regions():
+                site.run("region", "upgrade", "--in", region, "--confirm", region)
+                wait_for_changes()
+                assert theft <= exposed(), f"after the level of {region} was raised"
+        assert_nothing_is_lost(REGION, *site.regions())
+        assert "stolen secrets still work" in site.fails("status")
+
+        # The upgraded deployment has the guarantee of a new one.
+        prediction.wait_for_agreement(site)
+        users = (site.create_user(REGION, [SOUTH]) for _ in itertools.count())
+        last = site.create_user(REGION)
+        site.kill(OTHER)
+        revocations.revoke(REGION, last)
+        wait_until(lambda: is_safe(revocations.revoke(REGION, next(users))), "a revocation is safe")
+        site.kill(REGION)
+        site.start(*site.of(OTHER))
+        site.run("region", "promote", "--lost", REGION, "--to", OTHER, "--kit", site.kit)
+        assert_nothing_is_lost(OTHER, OTHER, SOUTH)
+        site.start(*site.of(REGION))
+        assert theft <= exposed()
