@@ -121,6 +121,17 @@ CASES = {
             (200, {}) if body.get("__type") in ("DisabledException", "KeyUnavailableException") else None
         ),
     ),
+    "revoked-access": Case(
+        ["revoked access stays revoked {name}"],
+        [
+            # The deletion is safe once THIRD has it, and both are lost before it reaches OTHER.
+            *({"delay": {"between": [it, OTHER], "by": "500ms"}} for it in (HOME, THIRD)),
+            {"revoke-access": {}},
+            *({"kill": it} for it in (HOME, THIRD)),
+            {"check": "now"},
+        ],
+        tables={"topology": {"nodes": 1}},
+    ),
     "deleted-key": Case(
         ["a key of {region} that waited for its deletion is there"],
         [{"jump-clocks": {"of": HOME, "by": "+400d", "within": "30s"}}],

@@ -34,6 +34,7 @@ def test_region_loss_loses_nothing_and_its_figures_are_those_of_a_client_outside
 
     assert report["passed"] is True and report["verdict"] == "passed" and "PASSED" in printed
     assert report["checks"] and all(check["held"] for check in report["checks"])
+    assert held(report, "stays revoked during the loss") and held(report, "stays revoked in the end")
     assert len(report["cluster"]["regions"]) == 3 and report["cluster"]["nodes_per_region"] == 3
     assert report["lost"] != report["promoted"]
     assert report["rpo"]["acknowledged"] > 0

@@ -11,7 +11,7 @@ import subprocess
 import time
 
 import pytest
-from harness import drills, settings
+from harness import drills, identities, settings
 from harness.clients import gateway, multi_region_key
 from harness.cluster import Cluster, meridian, wait_until
 from harness.drills import Running, held, write_drill
@@ -98,6 +98,8 @@ def test_a_region_of_a_deployment_is_lost_and_comes_back(cluster, tmp_path):
     assert report["application"]["probes"] > 0 == report["application"]["errors"]
     assert report["verdict"] == "passed"
     assert report["figures"]["crypto_rto_ms"] >= 0
+    assert 'revoke-access = { within = "60s" }, skipped' in plan
+    assert not [it for it in identities.iam(cluster).list_users()["Users"] if "drill" in it["UserName"]]
     kms = gateway(cluster, HOME)
     described = kms.describe_key(KeyId=somebody_elses)["KeyMetadata"]
     assert described["MultiRegionConfiguration"]["PrimaryKey"]["Region"] == HOME and described["Enabled"]

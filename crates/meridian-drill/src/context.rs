@@ -11,6 +11,7 @@ use std::{
 use tokio::task::JoinSet;
 
 use crate::{
+    access_key::RevokedAccessKey,
     application::{
         Application, ApplicationReport, EvidenceCollector, GatewayEvidence, UnmetRequest,
     },
@@ -67,6 +68,8 @@ pub struct Context<'a> {
     pub keys: Keys,
     /// Its management changes.
     pub changes: Changes,
+    /// The access keys that it has deleted.
+    pub revoked: Vec<RevokedAccessKey>,
     /// The data Regions.
     pub regions: Vec<Region>,
     /// The definition's parts.
@@ -240,6 +243,7 @@ impl<'a> Context<'a> {
             has_runbook_effect: false,
             earlier_clients,
             keys,
+            revoked: Vec::new(),
             regions,
             parts,
             faults: InForce::default(),

@@ -27,7 +27,7 @@ pub use load::LoadPlan;
 pub use run::RunCommand;
 pub use step::{
     BeginRotations, Condition, Evict, Expect, Left, LoseAndRestore, Promote, Rebuild, Replicate,
-    RotateStep, RotateUnderFaults, Step, StopKey, Try, UpdatePrimary, WaitUntil,
+    RevokeAccess, RotateStep, RotateUnderFaults, Step, StopKey, Try, UpdatePrimary, WaitUntil,
 };
 pub use values::{Aim, Place, Time};
 

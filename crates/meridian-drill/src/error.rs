@@ -462,6 +462,16 @@ pub enum StepError {
     /// The stop of a bounded key has no deadline.
     #[error("the bound gives no deadline, because no majority of Regions confirmed the stop")]
     NoStopDeadline,
+    /// The creation or deletion of an access key did not reach a Region in time.
+    #[error("{region} still {response} the drill's access key after {within}")]
+    AccessKeyNotReplicated {
+        /// The Region.
+        region: Region,
+        /// What it does with the key, as a verb.
+        response: String,
+        /// The step's time limit.
+        within: Time,
+    },
     /// A stop or resume did not have its effect in time.
     #[error("using the key in {region} gave {found} instead of {expected}")]
     UnexpectedKeyResponse {
@@ -517,6 +527,7 @@ impl Error {
                         | StepError::NotUpdated { .. }
                         | StepError::CommandRefused { .. }
                         | StepError::NotServed { .. }
+                        | StepError::AccessKeyNotReplicated { .. }
                         | StepError::NotMended { .. }
                         | StepError::OrderUnconfirmed { .. }
                         | StepError::CommandTimedOut { .. }

@@ -9,6 +9,7 @@
 //!                    └─ beside them, from before the first: load, changes, prober, observer
 //! ```
 
+pub mod access_key;
 pub mod application;
 pub mod built_in;
 pub mod callers;

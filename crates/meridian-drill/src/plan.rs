@@ -208,6 +208,7 @@ impl Display for Plan {
                     let scaled = Time::from_ms((time.as_ms() as f64 * self.pace) as u64);
                     writeln!(f, ", scaled to {scaled}")?;
                 }
+                Step::RevokeAccess(_) => writeln!(f, ", skipped on a deployment")?,
                 _ => writeln!(f)?,
             }
             self.write_commands(f, commands)?;

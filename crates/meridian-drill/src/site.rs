@@ -417,6 +417,7 @@ impl Site {
             | Step::BeginRotations(_)
             | Step::Rotate(_)
             | Step::TryChange(_)
+            | Step::RevokeAccess(_)
             | Step::WaitUntil(_)
             | Step::Check(_) => Ok(()),
             _ => Err("it needs a local cluster".to_owned()),

@@ -16,6 +16,7 @@ mod promotion;
 mod rebuilding;
 mod recovery;
 mod replacement;
+mod revocation;
 mod rotation;
 mod runbook;
 mod storm;
@@ -114,6 +115,7 @@ impl Context<'_> {
             Step::Rebuild(rebuild) => self.rebuild(rebuild).await,
             Step::LoseAndRestore(lose) => self.lose_and_restore(lose).await,
             Step::StopKey(stop) => self.stop_key(stop).await,
+            Step::RevokeAccess(revoke) => self.revoke_access(revoke).await,
             Step::Replicate(replicate) => self.replicate(replicate).await,
         }
     }

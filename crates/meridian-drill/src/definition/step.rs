@@ -115,6 +115,18 @@ pub enum Step {
     Replicate(Replicate),
     /// Stop a new key in every Region, check that it is refused, and resume it.
     StopKey(StopKey),
+    /// Delete a new user's access key, which every later check then tries. Skipped unless the
+    /// cluster is the drill's own.
+    RevokeAccess(RevokeAccess),
+}
+
+/// The revocation of an access key.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub struct RevokeAccess {
+    /// How long each part of the step may take.
+    #[serde(default = "a_minute")]
+    pub within: Time,
 }
 
 /// The conditions under which a key is stopped.
@@ -407,6 +419,7 @@ impl Step {
             | Self::RestartApp(_)
             | Self::Check(_)
             | Self::AdvanceClock(_)
+            | Self::RevokeAccess(_)
             | Self::RotateUnderFaults(_) => Vec::new(),
         }
     }

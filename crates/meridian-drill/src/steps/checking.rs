@@ -77,6 +77,7 @@ impl Context<'_> {
         self.findings.checks.extend([check]);
         self.observer
             .event(format!("{} acknowledged changes missing", missing.len()));
+        self.check_revocations(name, &live).await;
         let failed = found.failed;
         let lost = missing.len();
         self.findings.checkpoints.push(Checkpoint {

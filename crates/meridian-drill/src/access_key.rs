@@ -1,0 +1,142 @@
+//! An IAM user's access key on a local cluster: creates it, deletes it and tries it.
+
+use kms_client::{
+    AwsEnvironment, CallError, CallFailure, Client, Credentials, KmsClient, service::IAM,
+};
+use kms_os::system::now;
+use kms_types::Region;
+use meridian_local::{
+    client::USER_AGENT,
+    credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
+use tokio::time::timeout;
+
+/// Longer than the identity home waits for other Regions before it responds.
+const IAM_TIMEOUT: Duration = Duration::from_secs(10);
+const KMS_TIMEOUT: Duration = Duration::from_secs(3);
+
+const POLICY: &str = r#"{"Version": "2012-10-17", "Statement":
+    [{"Effect": "Allow", "Action": "kms:ListKeys", "Resource": "*"}]}"#;
+
+/// An access key that may list KMS keys, and do nothing else.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct AccessKey {
+    user_name: String,
+    access_key_id: String,
+    secret_access_key: String,
+}
+
+/// An access key that the drill has deleted.
+pub struct RevokedAccessKey {
+    /// The key.
+    pub key: AccessKey,
+    /// The Regions that have refused it, and so must never accept it again.
+    pub refused_in: BTreeSet<Region>,
+}
+
+/// What a Region does with a request under an access key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeyResponse {
+    /// It serves the request.
+    Accepted,
+    /// It does not know the access key.
+    Refused,
+    /// There is no response, or another error, whose code this is.
+    Unknown(String),
+}
+
+/// Calls IAM as the account's root.
+pub struct IamClient(Client);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct CreateAccessKeyResult {
+    access_key: AccessKey,
+}
+
+impl IamClient {
+    /// Creates a client of the gateway, which sends its requests to the identity home.
+    pub fn new(endpoint: &str, region: &Region) -> Result<Self, CallFailure> {
+        let environment = AwsEnvironment::of([
+            ("AWS_ACCESS_KEY_ID", ACCESS_KEY_ID),
+            ("AWS_SECRET_ACCESS_KEY", SECRET_ACCESS_KEY),
+        ]);
+        let credentials = Credentials::new(environment.clone());
+        let client = Client::open(
+            &IAM,
+            region.as_str(),
+            Some(endpoint),
+            &environment,
+            credentials,
+        );
+        Ok(Self(
+            client.map_err(CallError::from)?.with_user_agent(USER_AGENT),
+        ))
+    }
+
+    /// Creates a user with an access key. Every call uses a new name, so it can be repeated.
+    pub async fn create_user(&self) -> Result<AccessKey, CallFailure> {
+        let name = format!("meridian-drill-{:016x}", rand::random::<u64>());
+        let user = json!({ "UserName": name });
+        let policy = json!({ "UserName": name, "PolicyName": "drill", "PolicyDocument": POLICY });
+        let iam = &self.0;
+        iam.call_once::<Value>("CreateUser", &user, IAM_TIMEOUT)
+            .await?;
+        iam.call_once::<Value>("PutUserPolicy", &policy, IAM_TIMEOUT)
+            .await?;
+        let created: CreateAccessKeyResult =
+            iam.call_once("CreateAccessKey", &user, IAM_TIMEOUT).await?;
+        Ok(created.access_key)
+    }
+
+    /// Returns `true` if the home has acknowledged the deletion as safe from any promotion.
+    pub async fn delete(&self, key: &AccessKey) -> Result<bool, CallFailure> {
+        const OPERATION: &str = "DeleteAccessKey";
+        let input = json!({ "UserName": key.user_name, "AccessKeyId": key.access_key_id });
+        let request = self.0.prepare(OPERATION, &input).await;
+        let request = request.map_err(CallError::from)?;
+        let Ok(Ok(response)) = timeout(IAM_TIMEOUT, request).await else {
+            return Err(CallFailure {
+                status: 0,
+                code: "Timeout".to_owned(),
+                message: format!("IAM did not respond to {OPERATION}"),
+            });
+        };
+        // An earlier attempt has deleted it, and its response was lost.
+        if response.error_code().as_deref() == Some("NoSuchEntity") {
+            return Ok(false);
+        }
+        self.0.decode::<Value>(OPERATION, &response)?;
+        let replication = response.headers.get("x-meridian-replication");
+        Ok(replication.is_some_and(|value| value == "safe"))
+    }
+}
+
+impl AccessKey {
+    /// Sends one request under this key to `region`.
+    pub async fn try_in(&self, endpoint: &str, region: &Region) -> KeyResponse {
+        let credentials = (self.access_key_id.as_str(), self.secret_access_key.as_str());
+        let client = KmsClient::new(endpoint, region, credentials, Arc::new(now))
+            .with_timeout(KMS_TIMEOUT)
+            .with_user_agent(USER_AGENT);
+        match client.call("ListKeys", json!({ "Limit": 1 })).await {
+            Ok(_) => KeyResponse::Accepted,
+            Err(error) if error.code == "UnrecognizedClientException" => KeyResponse::Refused,
+            Err(error) => KeyResponse::Unknown(error.code),
+        }
+    }
+}
+
+impl fmt::Display for KeyResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Accepted => f.write_str("accepts"),
+            Self::Refused => f.write_str("refuses"),
+            Self::Unknown(code) => write!(f, "gives {code} for"),
+        }
+    }
+}
