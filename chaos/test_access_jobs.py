@@ -22,7 +22,7 @@ def run(site, draw, jobs):
     operator.do(named or jobs)
     print(checked := operator.judge.checked + operator.revocations.tried)
     rules = [*REFUSALS, "replaced secret", "a missed node leads", "promoted a Region that was behind", "alarmed loss"]
-    assert named or all(checked[rule] for rule in rules)
+    assert named or all(checked[rule] for rule in [*rules, "open theft"])
     return checked
 
 

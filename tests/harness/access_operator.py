@@ -2,6 +2,7 @@
 
 import random
 import re
+from typing import Any
 
 from harness import prediction
 from harness.cluster import wait_until
@@ -9,7 +10,9 @@ from harness.fallible_operator import FallibleOperator
 from harness.production import EAST, SOUTH, WEST, AccessKey, Node, Production, outcome, until
 from harness.revocations import REFUSALS, Revocations, is_safe
 
-ACCESS_JOBS = ("miss_a_node", "promote_behind", "fail_back", "lose_revocation")
+ACCESS_JOBS = ("miss_a_node", "promote_behind", "fail_back", "lose_revocation", "report_theft")
+
+THEFT_ALARM = "stolen secrets still work"
 
 
 class AccessOperator(FallibleOperator):
@@ -18,11 +21,17 @@ class AccessOperator(FallibleOperator):
     def __init__(self, site: Production, draw: random.Random) -> None:
         super().__init__(site, draw)
         self.revocations = Revocations(site)
+        # The kinds of secret that an open theft has exposed, and that only an acknowledgement takes off the list.
+        self.unacknowledged: set[str] = set()
 
     def check(self) -> None:
         self.site.wait_ready(*self.site.nodes)
         prediction.wait_for_agreement(self.site)
         self.revocations.check(self.home())
+        if self.unacknowledged:
+            assert self.unacknowledged <= self.exposed(), "a theft has closed by itself"
+            assert THEFT_ALARM in self.site.fails("status")
+            self.judge.checked["open theft"] += 1
         super().check()
 
     def home_and_successor(self) -> tuple[str, str]:
@@ -116,3 +125,24 @@ class AccessOperator(FallibleOperator):
         wait_until(lambda: user[1][0] in site.alarms(), "an alarm names the access key", every_s=0.5)
         self.count("alarmed loss")
         self.revocations.revoke(successor, user)
+
+    def report_theft(self) -> None:
+        """Closes the last theft, and reports another while the robbed Region or any other is down."""
+        site, robbed = self.site, self.region()
+        if kinds := self.exposed():
+            site.run("secrets", *(f"--acknowledge={kind}" for kind in sorted(kinds)))
+        wait_until(lambda: THEFT_ALARM not in site.alarms(), "no theft is open", every_s=0.5)
+        down = self.draw.choice([robbed, self.draw.choice(site.regions())])
+        print("  robbed", robbed, "down", down, flush=True)
+        site.kill(down)
+        said = site.fails("secrets", "--stolen-node", robbed)
+        site.start(*site.of(down))
+        self.unacknowledged = {"node-key", "thief-changes"}
+        assert self.unacknowledged <= self.exposed(), f"the theft is not recorded: {said}"
+
+    def exposed(self) -> set[str]:
+        def complete_list() -> Any:
+            answer = self.site.json("secrets", check=False)
+            return None if answer["unchecked"] else answer
+
+        return {it["kind"] for it in wait_until(complete_list, "every Region lists its secrets")["exposed"]}
