@@ -1,5 +1,6 @@
 //! Known bugs of the Region protocol, to see that the checkers find each.
 
+pub mod identity;
 mod leader;
 mod voter;
 

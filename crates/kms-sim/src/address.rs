@@ -6,7 +6,13 @@ use std::fmt;
 pub(crate) type RegionNumber = usize;
 
 /// The names of the Regions.
-pub(crate) const REGIONS: [&str; 4] = ["us-east-1", "eu-west-1", "ap-southeast-2", "eu-central-1"];
+pub(crate) const REGIONS: [&str; 5] = [
+    "us-east-1",
+    "eu-west-1",
+    "ap-southeast-2",
+    "eu-central-1",
+    "us-west-2",
+];
 
 /// A node of the deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

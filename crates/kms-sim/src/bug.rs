@@ -22,6 +22,9 @@ pub enum Bug {
     /// Of stops and bounds.
     #[cfg(feature = "seeded-bugs")]
     Stop(kms_model::stop::seeded::Bug),
+    /// Of the replication of identity records.
+    #[cfg(feature = "seeded-bugs")]
+    Identity(kms_model::seeded::identity::Bug),
 }
 
 impl fmt::Debug for Bug {
@@ -35,6 +38,8 @@ impl fmt::Debug for Bug {
             Self::Node(bug) => bug.fmt(_f),
             #[cfg(feature = "seeded-bugs")]
             Self::Stop(bug) => bug.fmt(_f),
+            #[cfg(feature = "seeded-bugs")]
+            Self::Identity(bug) => bug.fmt(_f),
         }
     }
 }
@@ -49,6 +54,7 @@ impl Bug {
             .map(Self::Storage);
         let node = kms_engine::seeded::Bug::ALL.iter().copied().map(Self::Node);
         let stop = kms_model::stop::seeded::Bug::ALL.iter().copied();
+        let identity = kms_model::seeded::identity::Bug::ALL.iter().copied();
         storage
             .chain(node)
             .chain(
@@ -58,6 +64,7 @@ impl Bug {
                     .map(Self::Region),
             )
             .chain(stop.map(Self::Stop))
+            .chain(identity.map(Self::Identity))
             .collect()
     }
 
@@ -68,6 +75,7 @@ impl Bug {
             Some(Self::Storage(bug)) => kms_raft::seeded::with(Some(bug), work),
             Some(Self::Node(bug)) => kms_engine::seeded::with(Some(bug), work),
             Some(Self::Stop(bug)) => kms_model::stop::seeded::with(Some(bug), work),
+            Some(Self::Identity(bug)) => kms_model::seeded::identity::with(Some(bug), work),
             None => work(),
         }
     }

@@ -25,7 +25,7 @@ pub(crate) const STEP_MS: u64 = 2;
 /// How large a deployment is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shape {
-    /// Regions that hold material, at most three.
+    /// Regions that hold material. With the witness, there are at most five.
     pub data_regions: usize,
     /// Nodes in each of them.
     pub nodes: u64,
@@ -49,7 +49,7 @@ impl Shape {
 
     /// How many nodes each Region has.
     pub(crate) fn nodes(self) -> Vec<u64> {
-        let data = std::iter::repeat_n(self.nodes, self.data_regions.min(3));
+        let data = std::iter::repeat_n(self.nodes, self.data_regions.min(REGIONS.len()));
         data.chain(self.witness.then_some(1)).collect()
     }
 }
@@ -155,6 +155,11 @@ impl Deployment {
     /// A Region as the directory has to name it.
     pub(crate) fn voter(&self, region: RegionNumber) -> Option<Voter> {
         self.secrets.get(region).map(Secrets::voter)
+    }
+
+    /// Returns a Region's signing key, as a thief would have it.
+    pub(crate) fn signing_key(&self, region: RegionNumber) -> Option<&SigningKey> {
+        self.secrets.get(region).map(|secrets| &*secrets.signing)
     }
 
     /// The Region's nodes start on empty disks, with the directory that names its present

@@ -8,7 +8,7 @@ use kms_types::{Epoch, Incarnation, RecordVersion, Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Bent, Bug, is};
+use super::{Bent, Bug, identity, is};
 
 impl LeaderRules for Bent {
     /// A record without one of the members has effect before others have accepted it.
@@ -99,5 +99,19 @@ impl LeaderRules for Bent {
 
     fn is_of_generation(&self, directory: &Directory, generation: u64) -> bool {
         Sound.is_of_generation(directory, generation) || is(Bug::HearOldIncarnation)
+    }
+
+    fn awaits_newer_identities(&self) -> bool {
+        Sound.awaits_newer_identities() && !identity::is(identity::Bug::PromoteStaleIdentities)
+    }
+
+    fn accepts_identity_copy(&self, is_proven: bool) -> bool {
+        Sound.accepts_identity_copy(is_proven)
+            || identity::is(identity::Bug::AcceptForgedIdentities)
+    }
+
+    fn confirms_identities(&self, has_promised_higher: bool) -> bool {
+        Sound.confirms_identities(has_promised_higher)
+            || identity::is(identity::Bug::ConfirmAfterPromise)
     }
 }
