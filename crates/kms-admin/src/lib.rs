@@ -31,7 +31,9 @@ pub mod admin_messages {
 }
 
 pub use error::{ConfirmError, OperatorError};
-pub use order::{OperatorOrders, is_retired, operator_key, operator_of, sign_as_authority};
+pub use order::{
+    OperatorOrders, is_retired, operator_key, operator_of, sign_as_authority, signer_of,
+};
 pub use order_action::OrderedRequest;
 pub use service::{AdminClient, AdminError, AdminHandler, AdminService, BackupParts};
 pub use tls::{client_tls, connector};

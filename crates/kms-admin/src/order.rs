@@ -109,10 +109,15 @@ pub fn is_retired(root: &TrustRoot, authority_pem: &str) -> bool {
     retired.any(|(retired, _)| key_of(retired) == key_of(authority_pem))
 }
 
+/// Returns the key of an order's certificate, without verifying anything.
+pub fn signer_of(signed: &SignedOrder) -> Option<OperatorKey> {
+    let certificate = CertificateDer::from(signed.certificate.as_slice());
+    key_pin(&certificate).ok().map(operator_key)
+}
+
 impl OrderAuthority for OperatorOrders {
     fn signer(&self, signed: &SignedOrder) -> Option<OperatorKey> {
-        let certificate = CertificateDer::from(signed.certificate.as_slice());
-        key_pin(&certificate).ok().map(operator_key)
+        signer_of(signed)
     }
 
     fn read(&self, signed: &SignedOrder, root: Option<&TrustRoot>) -> Option<Order> {

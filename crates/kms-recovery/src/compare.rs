@@ -152,7 +152,8 @@ impl<'a> Comparison<'a> {
                 self.thefts();
                 self.retirements(&["authority"]);
             }
-            // The notices that are not compared only silence an alarm, or follow from an order.
+            // The notices that are not compared only silence an alarm, or are made anew, and
+            // cautiously, for each theft that is carried.
             T::notices => self.exposures(),
 
             // Named.

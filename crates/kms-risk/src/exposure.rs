@@ -2,10 +2,11 @@
 //! present state (rule 17). A secret is listed unless the state shows that it was replaced.
 
 use kms_state::{
-    Key, MaterialInfo, MaterialStatus, RegionRole, RobbedRegion, State, TheftId, TheftReport,
+    Key, Lockout, MaterialInfo, MaterialStatus, RegionRole, RobbedRegion, State, StolenItem,
+    TheftId, TheftReport,
 };
 use kms_types::{AccountId, Region, Timestamp};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::secrets::{SecretEntry, SecretKind, StolenFile, is_named};
 
@@ -30,6 +31,36 @@ pub struct NodeSecrets {
     pub revived: BTreeSet<String>,
     /// Whether it has a certificate issuer.
     pub has_issuer: bool,
+    /// The signers of acknowledgements that are no longer trusted, by their certificates.
+    pub distrusted: BTreeMap<Vec<u8>, Distrust>,
+}
+
+/// When the trust in an operator's certificate ended.
+#[derive(Debug, Default)]
+pub struct Distrust {
+    /// The operator's revocation.
+    pub revoked_at: Option<Timestamp>,
+    /// The retirement of its authority.
+    pub retired_at: Option<Timestamp>,
+}
+
+impl Distrust {
+    /// A signer chooses the date of its order, so the date of the report decides instead. The
+    /// thief of a kit can sign until the next retirement after the theft.
+    fn voids_acknowledgement(&self, state: &State, report: &TheftReport) -> bool {
+        let retirements = state.trust_root().into_iter().flat_map(|it| &it.retired);
+        let later = retirements
+            .map(|(_, at)| *at)
+            .filter(|at| Some(*at) > report.last_retirement);
+        let is_stolen = report.item == StolenItem::Kit
+            && self.retired_at.is_some()
+            && self.retired_at == later.min();
+        is_stolen
+            || [self.revoked_at, self.retired_at]
+                .into_iter()
+                .flatten()
+                .any(|at| at <= report.at)
+    }
 }
 
 /// Returns the secrets that are exposed, and neither replaced nor acknowledged.
@@ -45,7 +76,11 @@ pub fn exposures(state: &State, node: &NodeSecrets) -> BTreeSet<Exposure> {
         report,
         acknowledged: state
             .acknowledgements(id)
-            .flat_map(|acknowledgement| &acknowledgement.names)
+            .filter(|(_, signed)| {
+                let distrust = node.distrusted.get(&signed.certificate);
+                !distrust.is_some_and(|it| it.voids_acknowledgement(state, report))
+            })
+            .flat_map(|(acknowledgement, _)| &acknowledgement.names)
             .collect(),
     });
     thefts.flat_map(|theft| theft.exposures()).collect()
@@ -122,8 +157,13 @@ impl KnownTheft<'_> {
             report.regions.values().any(has_data) && state.domain_keys().next().is_some();
         match entry.kind {
             SecretKind::Authority => here(has_same_authority),
-            SecretKind::Issuer => in_robbed(&|_, robbed| {
-                has_same_authority && (self.node.has_issuer || robbed.keys.is_none())
+            SecretKind::Issuer => in_robbed(&|region, robbed| {
+                // Only the robbed Region knows whether it has one.
+                let incarnation = robbed.voter.incarnation;
+                let is_present = state
+                    .directory()
+                    .is_some_and(|it| it.is_present(region, incarnation));
+                has_same_authority && (self.node.has_issuer || robbed.keys.is_none() || !is_present)
             }),
             SecretKind::SigningKey | SecretKind::RootKey | SecretKind::DomainKey => {
                 let others = in_robbed(&|region, robbed| {
@@ -140,17 +180,20 @@ impl KnownTheft<'_> {
             }
             SecretKind::Credential => self.with_ids(entry, self.credentials()).collect(),
             SecretKind::AccessKey => self.with_ids(entry, self.access_keys()).collect(),
-            SecretKind::Sessions => {
-                // A Region that is added long afterwards must not reopen the theft.
-                let is_older = state.identity_key().map(|key| key.created_at <= report.at);
-                here(!state.has_ended_sessions(self.id) && is_older == Some(true))
-            }
+            // Also in a Region that was added since, perhaps while a stolen credential worked.
+            SecretKind::Sessions => here(!state.has_ended_sessions(self.id)),
             SecretKind::KeyMaterial => {
                 let own = state.stolen_keys(self.id).and_then(|it| it.domain_version);
                 if own.is_some_and(|version| exposes_material(state, version)) {
                     return here(true);
                 }
-                let keys = state.keys().filter(|key| self.has_shared_material(key));
+                let robbed = report.regions.iter().filter(|(_, robbed)| has_data(robbed));
+                let robbed = Vec::from_iter(
+                    robbed.map(|(region, _)| (region, state.lockout(self.id, region))),
+                );
+                let keys = state
+                    .keys()
+                    .filter(|key| self.has_shared_material(key, &robbed));
                 let ids = keys.map(|key| key.id.to_string());
                 self.with_ids(entry, ids).take(MAX_LISTED_KEYS).collect()
             }
@@ -211,13 +254,11 @@ impl KnownTheft<'_> {
     }
 
     /// Returns `true` if the key could encrypt with material that a robbed Region has had.
-    fn has_shared_material(&self, key: &Key) -> bool {
+    fn has_shared_material(&self, key: &Key, robbed: &[(&Region, Option<&Lockout>)]) -> bool {
         let Some(shared) = &key.multi_region else {
             return false;
         };
-        let mut robbed = self.report.regions.iter();
-        robbed.any(|(region, robbed)| {
-            let lockout = self.state.lockout(self.id, region);
+        robbed.iter().any(|(region, lockout)| {
             // A replica may have learned of the lockout long after the primary made new material.
             let could_be_read = |material: &MaterialInfo| {
                 material.created_at <= self.report.at
@@ -227,10 +268,8 @@ impl KnownTheft<'_> {
                                 || lockout.newest_materials.contains(&material.id))
                     })
             };
-            has_data(robbed)
-                && usable_materials(key).any(could_be_read)
-                && (lockout.is_some_and(|lockout| lockout.has_unknown_keys)
-                    || self.state.was_shared_with(&key.id, region))
+            usable_materials(key).any(could_be_read)
+                && self.state.was_shared_with(self.id, &key.id, region)
         })
     }
 }

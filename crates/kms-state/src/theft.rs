@@ -28,6 +28,8 @@ pub struct TheftReport {
     pub last_retirement: Option<Timestamp>,
     /// Whether an unfinished rekey had already replaced the stolen signing key and root key.
     pub is_rekeying: bool,
+    /// The generation of the directory that `regions` are from.
+    pub generation: u64,
 }
 
 /// The subject of a [`TheftReport`].
@@ -77,8 +79,6 @@ pub struct Lockout {
     /// The materials that existed then, although they are not dated earlier. Time advances in
     /// ticks, and another Region's clock may be ahead.
     pub newest_materials: BTreeSet<MaterialId>,
-    /// Whether it was removed before the report arrived, so that its former keys are unknown.
-    pub has_unknown_keys: bool,
 }
 
 impl TheftId {

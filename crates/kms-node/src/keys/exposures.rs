@@ -3,14 +3,16 @@
 //! Below feature level 8, a theft leaves a notice for each secret, and those stay in force at every
 //! level. `kms-risk` judges the thefts that were reported by an order.
 
+use kms_admin::OperatorOrders;
 use kms_crypto::sigv4::{SigningSecret, beginning};
 use kms_ops::iam;
+use kms_region::OrderAuthority;
 use kms_risk::{
-    exposure::{NodeSecrets, exposes_material},
+    exposure::{Distrust, NodeSecrets, exposes_material},
     secrets::{SecretEntry, SecretKind},
 };
-use kms_state::{Command, Notice, State};
-use std::{sync::Arc, time::Duration};
+use kms_state::{Command, DeploymentFact, Notice, SignedOrder, State};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::access_keys::AccessKeys;
 
@@ -37,6 +39,30 @@ pub(crate) fn commands(add: &[NamedNotice], remove: &[NamedNotice]) -> Vec<Comma
         .collect()
 }
 
+/// Looks up the signer of each acknowledgement among the revocations and the retired authorities.
+fn distrusted_signers(state: &State) -> BTreeMap<Vec<u8>, Distrust> {
+    let orders = state.deployment_orders().map(|(_, order)| order);
+    let orders = orders.filter(|order| matches!(order.fact, DeploymentFact::Acknowledgement(_)));
+    let by_signer = BTreeMap::from_iter(orders.map(|it| (&it.signed.certificate, &it.signed)));
+    let distrust = |signed: &SignedOrder| {
+        let mut retired = state
+            .trust_root()
+            .into_iter()
+            .flat_map(|root| &root.retired);
+        let certifies = |pem: &str| {
+            OperatorOrders::from_pem(pem.as_bytes()).is_ok_and(|it| it.read(signed, None).is_some())
+        };
+        Distrust {
+            revoked_at: kms_admin::signer_of(signed).and_then(|key| state.revoked_since(&key)),
+            retired_at: retired.find(|(pem, _)| certifies(pem)).map(|(_, at)| *at),
+        }
+    };
+    by_signer
+        .into_iter()
+        .map(|(signer, signed)| (signer.clone(), distrust(signed)))
+        .collect()
+}
+
 impl AccessKeys {
     pub(crate) fn node_secrets(&self, state: &State, has_issuer: bool) -> NodeSecrets {
         let mut in_file = self.configured.secrets();
@@ -53,6 +79,7 @@ impl AccessKeys {
             credentials: self.configured.ids().filter(works).cloned().collect(),
             revived: self.configured.ids().filter(is_revived).cloned().collect(),
             has_issuer,
+            distrusted: distrusted_signers(state),
         }
     }
 

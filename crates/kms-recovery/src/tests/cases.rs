@@ -576,6 +576,7 @@ fn a_theft_crosses_without_its_acknowledgement_and_raises_the_level() {
         regions: [].into(),
         last_retirement: None,
         is_rekeying: false,
+        generation: 1,
     })));
     let (theft, _) = site.state.thefts().next().unwrap();
     site.order(DeploymentFact::Acknowledgement(TheftAcknowledgement {

@@ -174,3 +174,58 @@ fn a_credential_that_was_replaced_before_a_late_region_got_the_report_is_not_lis
         assert_eq!(world.listed("credential", &[2]), expected);
     }
 }
+
+#[test]
+fn an_operator_who_was_revoked_before_the_theft_acknowledges_nothing() {
+    let mut world = world();
+    let before = world.now();
+    world.report(Some(1), &ALL);
+    world.acknowledge("old-data", &ALL);
+    for (revoked_at, expected) in [(before, &[1][..]), (world.now(), &[])] {
+        world.revoked_at = Some(revoked_at);
+        assert_eq!(world.listed("old-data", &ALL), expected);
+    }
+}
+
+#[test]
+fn a_report_after_the_region_was_added_again_lists_what_its_predecessor_may_have_had() {
+    let mut world = world();
+    world.remove(1);
+    world.add_again(1);
+    world.report(Some(1), &[PRIMARY]);
+    assert_eq!(world.listed("key-material", &[PRIMARY]), [PRIMARY]);
+}
+
+#[test]
+fn a_directory_that_is_behind_the_report_locks_nobody_out() {
+    let mut world = world();
+    let behind = world.states[&PRIMARY].clone();
+    world.rekey(1);
+    world.states.insert(PRIMARY, behind);
+    world.report(Some(1), &[PRIMARY]);
+    assert_eq!(world.listed("signing-key", &[PRIMARY]), [1]);
+}
+
+#[test]
+fn the_issuer_of_a_removed_region_and_the_sessions_of_an_added_one_are_listed() {
+    let mut world = world();
+    world.report(Some(1), &ALL);
+    world.remove(1);
+    assert_eq!(world.listed("issuer", &ALL), [1]);
+    world.add_again(1);
+    world = world.upgraded(&[1]);
+    world.exchange();
+    assert_eq!(world.listed("sessions", &[1]), [1]);
+}
+
+#[test]
+fn a_recovery_that_carries_a_theft_lists_keys_that_were_replicated_after_its_backup() {
+    let mut world = World::new(&[]).upgraded(&ALL);
+    let backup = world.states[&PRIMARY].clone();
+    world.replicate(1);
+    world.report(Some(1), &[PRIMARY]);
+    let orders = world.states[&PRIMARY].deployment_orders();
+    let orders = Vec::from_iter(orders.map(|(_, order)| order.clone()));
+    world.states.insert(PRIMARY, backup.with_thefts(&orders));
+    assert_eq!(world.listed("key-material", &[PRIMARY]), [PRIMARY]);
+}

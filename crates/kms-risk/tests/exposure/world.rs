@@ -2,7 +2,7 @@
 //! test passes them on.
 
 use kms_crypto::{Commitment, RecipientId, VerifyingKey, WrappedDomainKey, WrappedMaterial};
-use kms_risk::exposure::{NodeSecrets, exposures};
+use kms_risk::exposure::{Distrust, NodeSecrets, exposures};
 use kms_state::*;
 use kms_types::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +17,8 @@ pub(crate) struct World {
     directory: Directory,
     /// The log index, and the source of unique values.
     counter: u64,
+    /// When the operator who signs all orders was revoked.
+    pub(crate) revoked_at: Option<Timestamp>,
     now_ms: u64,
 }
 
@@ -52,6 +54,7 @@ impl World {
             states: BTreeMap::new(),
             directory: Directory::first(ALL.map(|at| (region(at), voter(at, at))).into()),
             counter: 10,
+            revoked_at: None,
             now_ms: 1_800_000_000_000,
         };
         ALL.into_iter().for_each(|at| world.found(at));
@@ -149,6 +152,7 @@ impl World {
             regions: regions.collect(),
             last_retirement: None,
             is_rekeying: false,
+            generation: self.directory.generation,
         };
         self.order(DeploymentFact::Theft(Box::new(report)), responding);
         self.tick();
@@ -279,6 +283,14 @@ impl World {
     pub(crate) fn listed(&self, kind: &str, responding: &[u8]) -> Vec<u8> {
         let node = NodeSecrets {
             credentials: ["ROOT".to_owned()].into(),
+            distrusted: [(
+                Vec::new(),
+                Distrust {
+                    revoked_at: self.revoked_at,
+                    retired_at: None,
+                },
+            )]
+            .into(),
             ..NodeSecrets::default()
         };
         let states = responding.iter().filter_map(|at| self.states.get(at));

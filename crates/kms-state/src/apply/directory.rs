@@ -148,7 +148,7 @@ pub(super) fn commit(state: &mut State, directory: &Directory) -> Result<Outcome
     state.put_meta(moved);
     // What was remembered of a Region that left must not be held against its next incarnation (A5).
     state.forget_peer_positions();
-    state.note_lockouts(None);
+    state.note_lockouts();
     Ok(Outcome::Applied)
 }
 

@@ -298,7 +298,7 @@ impl State {
             }
             Command::BeginLeadership { leadership } => {
                 // A recovery replaces the directory without a log entry.
-                self.note_lockouts(None);
+                self.note_lockouts();
                 Ok(positions::begin_leadership(self, index, *leadership))
             }
             // One entry for both: no vote is durable without the position of the peer that asked

@@ -6,7 +6,7 @@ use kms_types::{KeyId, Region};
 use super::{Meta, Notice, State};
 use crate::{
     ControlRecord, DeploymentFact, DeploymentOrder, Key, Level, Lockout, RegionKeyNames,
-    StolenItem, TheftAcknowledgement, TheftId, TheftReport,
+    SignedOrder, StolenItem, TheftAcknowledgement, TheftId, TheftReport, Voter,
 };
 
 impl State {
@@ -19,11 +19,16 @@ impl State {
             })
     }
 
-    /// Returns the acknowledgements that cover a theft.
-    pub fn acknowledgements(&self, theft: TheftId) -> impl Iterator<Item = &TheftAcknowledgement> {
+    /// Returns the acknowledgements that name a theft, each with its signature.
+    pub fn acknowledgements(
+        &self,
+        theft: TheftId,
+    ) -> impl Iterator<Item = (&TheftAcknowledgement, &SignedOrder)> {
         self.deployment_orders()
             .filter_map(move |(_, order)| match &order.fact {
-                DeploymentFact::Acknowledgement(it) if it.thefts.contains(&theft) => Some(it),
+                DeploymentFact::Acknowledgement(it) if it.thefts.contains(&theft) => {
+                    Some((it, &order.signed))
+                }
                 _ => None,
             })
     }
@@ -44,11 +49,12 @@ impl State {
         }
     }
 
-    /// Returns `true` if a robbed Region has a replica of the key, or is known to have had one.
-    pub fn was_shared_with(&self, key: &KeyId, robbed: &Region) -> bool {
+    /// Returns `true` if a robbed Region has a replica of the key, or may have had one.
+    pub fn was_shared_with(&self, theft: TheftId, key: &KeyId, robbed: &Region) -> bool {
         self.committed(key)
             .is_some_and(|record| record.is_member(robbed) || record.removed.contains_key(robbed))
             || self.notice(&former_member_name(key, robbed)).is_some()
+            || self.notice(&unknown_keys_name(theft, robbed)).is_some()
     }
 
     /// Returns `true` if this Region has the notice of [`Notice::sessions_ended`].
@@ -67,6 +73,16 @@ impl State {
                 ..meta.clone()
             });
             state.apply_deployment_orders(reports, &Default::default());
+            // The other history may have replicated any key to a robbed Region.
+            for order in reports {
+                if let DeploymentFact::Theft(report) = &order.fact {
+                    let theft = TheftId::of(&order.signed);
+                    for region in report.regions.keys() {
+                        let name = unknown_keys_name(theft, region);
+                        state.tables.notices.put(name, Notice::FormerMember);
+                    }
+                }
+            }
         }
         state
     }
@@ -77,33 +93,52 @@ impl State {
             let notice = Notice::StolenKeys(keys);
             self.tables.notices.put(keys_name(theft), notice);
         }
-        self.note_lockouts(Some(theft));
+        // Control records have forgotten which keys an ended incarnation had.
+        let removed = self
+            .directory()
+            .into_iter()
+            .flat_map(|it| it.removed.values());
+        let removed = removed.filter(|former| report.regions.contains_key(&former.region));
+        let notices =
+            removed.map(|it| (unknown_keys_name(theft, &it.region), Notice::FormerMember));
+        self.change_notices(&Vec::from_iter(notices), &[]);
+        self.note_lockouts();
     }
 
-    /// Called whenever the directory may have changed, and when a report has `arrived`.
-    pub(crate) fn note_lockouts(&mut self, arrived: Option<TheftId>) {
-        let mut notices = Vec::new();
+    /// Called whenever the directory may have changed, and with each new report.
+    pub(crate) fn note_lockouts(&mut self) {
+        let mut names = Vec::new();
         for (theft, report) in self.thefts() {
-            for (region, robbed) in &report.regions {
-                let voter = self.directory().and_then(|it| it.voters.get(region));
-                let has_stolen_key = !report.is_rekeying
-                    && voter.is_some_and(|it| it.verifying_key == robbed.voter.verifying_key);
-                if has_stolen_key || self.lockout(theft, region).is_some() {
-                    continue;
-                }
-                let at = self.calendar_time();
-                let shared = self.keys().filter(|key| key.id.is_multi_region());
-                let materials = shared.flat_map(|key| &key.materials);
-                let newest = materials.filter(|material| material.created_at >= at);
-                let lockout = Lockout {
-                    at,
-                    newest_materials: newest.map(|material| material.id).collect(),
-                    has_unknown_keys: arrived == Some(theft) && voter.is_none(),
-                };
-                notices.push((lockout_name(theft, region), Notice::LockedOut(lockout)));
-            }
+            let regions = report.regions.iter().filter(|(region, robbed)| {
+                self.lockout(theft, region).is_none()
+                    && self.is_locked_out(report, region, &robbed.voter)
+            });
+            names.extend(regions.map(|(region, _)| lockout_name(theft, region)));
         }
-        self.change_notices(&notices, &[]);
+        if names.is_empty() {
+            return;
+        }
+        let at = self.calendar_time();
+        let shared = self.keys().filter(|key| key.id.is_multi_region());
+        let materials = shared.flat_map(|key| &key.materials);
+        let newest = materials.filter(|material| material.created_at >= at);
+        let newest_materials = newest.map(|material| material.id).collect();
+        let notice = Notice::LockedOut(Lockout {
+            at,
+            newest_materials,
+        });
+        let notices = names.into_iter().map(|name| (name, notice.clone()));
+        self.change_notices(&Vec::from_iter(notices), &[]);
+    }
+
+    fn is_locked_out(&self, report: &TheftReport, region: &Region, robbed: &Voter) -> bool {
+        self.directory().is_some_and(|directory| {
+            let key = directory.voters.get(region).map(|it| it.verifying_key);
+            // An earlier directory has another key too, and the stolen one is yet to come.
+            let is_replaced = directory.generation >= report.generation
+                && (report.is_rekeying || key != Some(robbed.verifying_key));
+            is_replaced || directory.removed.contains_key(&robbed.incarnation)
+        })
     }
 
     /// A control record forgets a member that deletes its replica or leaves the deployment, but the
@@ -151,6 +186,10 @@ fn keys_name(theft: TheftId) -> String {
 
 fn lockout_name(theft: TheftId, robbed: &Region) -> String {
     format!("theft/{theft}/lockout/{robbed}")
+}
+
+fn unknown_keys_name(theft: TheftId, robbed: &Region) -> String {
+    format!("theft/{theft}/unknown-keys/{robbed}")
 }
 
 fn former_member_name(key: &KeyId, robbed: &Region) -> String {

@@ -813,6 +813,7 @@ fn thefts_and_acknowledgements_are_golden_and_wait_for_their_level() {
         regions: [(region, robbed)].into(),
         last_retirement: Some(at),
         is_rekeying: true,
+        generation: 1,
     };
     let signed = SignedOrder {
         order: vec![1],

@@ -73,11 +73,14 @@ pub(super) async fn run(args: &ReplaceArgs) -> Result<(), Failure> {
     // The new operator directory is written once every Region trusts both authorities.
     let is_first_run = !operator.exists();
     if is_first_run {
-        // The replacement needs every Region, and the report only one.
-        if args.stolen {
+        let trusted = trust_both(args, &old).await;
+        // The replacement needs every Region, and the report only one. A kit that was replaced
+        // before must not be reported as the present one.
+        let is_outdated = matches!(trusted, Err(Failure::Recovery(RecoveryError::KitReplaced)));
+        if args.stolen && !is_outdated {
             Theft::Kit.report(&args.access.open()?, &[]).await;
         }
-        trust_both(args, &old).await?;
+        trusted?;
     }
     let new = open_successor(args, &old)?;
     let access = Access::new(new.operator(old_pem)?, Contact::read_all(&operator)?);

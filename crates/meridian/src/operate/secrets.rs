@@ -266,6 +266,8 @@ impl Exposures {
         let mut all = Self::default();
         let regions = serving::regions(access).await;
         let regions = regions.map_err(|error| all.unchecked.insert(format!("any Region: {error}")));
+        let mut at_witnesses = BTreeSet::new();
+        let mut at_data_regions = BTreeSet::new();
         for (region, serving) in regions.unwrap_or_default() {
             if !serving.is_complete {
                 all.unchecked
@@ -280,6 +282,10 @@ impl Exposures {
                 }
                 match node.exposures(request.clone()).await {
                     Ok(reply) => {
+                        match serving.is_witness {
+                            true => at_witnesses.extend(reply.thefts),
+                            false => at_data_regions.extend(reply.thefts),
+                        }
                         if reply.secrets.is_empty() {
                             names.extend(reply.names);
                         }
@@ -296,6 +302,11 @@ impl Exposures {
             for name in names.into_iter().chain(request.stolen) {
                 all.found.entry(name).or_default().insert(region.clone());
             }
+        }
+        if !at_witnesses.is_subset(&at_data_regions) {
+            let why = "credentials and key material: only a witness has a reported theft, which \
+                data Regions get once they respond and have feature level 8";
+            all.unchecked.insert(why.into());
         }
         all
     }

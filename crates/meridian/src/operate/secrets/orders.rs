@@ -22,10 +22,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Theft;
 use crate::operate::serving;
 
+/// How far the robbed Region's clock may move the date of a report beyond the other Regions' time.
+const MAX_CLOCK_SKEW_MS: u64 = 15 * 60_000;
+
 /// One node of each Region that responds.
 pub(super) struct Responders(Vec<Responder>);
 
 struct Responder {
+    region: Region,
     client: AdminClient,
     view: DeploymentView,
     status: NodeStatus,
@@ -45,9 +49,9 @@ impl Responders {
     /// The query that follows every order names the Regions that are missing here.
     pub(super) async fn find(access: &Access) -> Self {
         let regions = serving::regions(access).await.unwrap_or_default();
-        let found = regions.into_values().map(async |serving| {
+        let found = regions.into_iter().map(async |(region, serving)| {
             for client in serving.nodes {
-                if let Ok(responder) = Responder::query(client).await {
+                if let Ok(responder) = Responder::query(region.clone(), client).await {
                     return Some(responder);
                 }
             }
@@ -56,9 +60,9 @@ impl Responders {
         Self(join_all(found).await.into_iter().flatten().collect())
     }
 
-    /// Returns the entry of a present or former Region.
+    /// Returns the entry of a present or former Region, from which a node was stolen.
     pub(super) fn voter(&self, region: &Region) -> Option<Voter> {
-        let directory = self.directory()?;
+        let directory = newest_directory(&self.informants(Some(region)))?;
         directory.voters.get(region).cloned().or_else(|| {
             let mut removed = directory.removed.iter();
             let (incarnation, former) = removed.find(|(_, former)| former.region == *region)?;
@@ -92,8 +96,13 @@ impl Responders {
     }
 
     fn draft_report(&self, theft: Theft<'_>, replaced: &[SecretKind]) -> Option<TheftReport> {
+        let informants = self.informants(match theft {
+            Theft::Kit => None,
+            Theft::Node(region) | Theft::Witness(region) => Some(region),
+        });
+        let directory = newest_directory(&informants)?;
         let (item, voters) = match theft {
-            Theft::Kit => (StolenItem::Kit, self.directory()?.voters.clone()),
+            Theft::Kit => (StolenItem::Kit, directory.voters.clone()),
             Theft::Node(region) | Theft::Witness(region) => (
                 StolenItem::Node,
                 BTreeMap::from([(region.clone(), self.voter(region)?)]),
@@ -105,12 +114,18 @@ impl Responders {
             let keys = own.and_then(|it| key_names(&it.status));
             (region, RobbedRegion { voter, keys })
         });
-        let registrations = self.0.iter().filter_map(|it| it.view.registration());
+        let registrations = informants.iter().filter_map(|it| it.view.registration());
         let roots = registrations.filter_map(|order| public::trust_root(&order));
         let last_retirement = roots.flat_map(|root| root.retired).map(|(_, at)| at).max();
+        let latest_ms = self.replies().map(|reply| reply.time_ms).max()?;
+        let times = informants.iter().flat_map(|it| &it.exposures);
+        let limit_ms = times
+            .map(|it| it.time_ms.saturating_add(MAX_CLOCK_SKEW_MS))
+            .max();
         Some(TheftReport {
             item,
-            at: Timestamp::from_millis(self.replies().map(|reply| reply.time_ms).max()?),
+            at: Timestamp::from_millis(limit_ms.map_or(latest_ms, |limit| latest_ms.min(limit))),
+            generation: directory.generation,
             regions: regions.collect(),
             last_retirement: last_retirement.filter(|_| !replaced.contains(&SecretKind::Authority)),
             is_rekeying: replaced.contains(&SecretKind::SigningKey),
@@ -144,9 +159,13 @@ impl Responders {
         delivery
     }
 
-    fn directory(&self) -> Option<&Directory> {
-        let directories = self.0.iter().map(|it| &it.view.directory);
-        directories.max_by_key(|directory| directory.generation)
+    /// The thief may speak for the `robbed` Region, so it is believed only if no other responds.
+    fn informants(&self, robbed: Option<&Region>) -> Vec<&Responder> {
+        let others = Vec::from_iter(self.0.iter().filter(|it| Some(&it.region) != robbed));
+        match others.is_empty() {
+            true => self.0.iter().collect(),
+            false => others,
+        }
     }
 
     fn replies(&self) -> impl Iterator<Item = &ExposuresReply> {
@@ -155,19 +174,25 @@ impl Responders {
 }
 
 impl Responder {
-    async fn query(mut client: AdminClient) -> Result<Self, OperatorError> {
+    async fn query(region: Region, mut client: AdminClient) -> Result<Self, OperatorError> {
         let view = DeploymentView::of(&mut client).await?;
         let exposures = match Level::from(view.reply.level) >= Level::THEFT_ORDERS {
             true => Some(client.exposures(Default::default()).await?),
             false => None,
         };
         Ok(Self {
+            region,
             status: client.status(Default::default()).await?,
             client,
             view,
             exposures,
         })
     }
+}
+
+fn newest_directory<'a>(responders: &[&'a Responder]) -> Option<&'a Directory> {
+    let directories = responders.iter().map(|it| &it.view.directory);
+    directories.max_by_key(|directory| directory.generation)
 }
 
 fn key_names(status: &NodeStatus) -> Option<RegionKeyNames> {
