@@ -59,7 +59,7 @@ impl Scenario<'_> {
             faults::lose_messages(&self.deployment);
             let rival = self.pick(&others)?;
             if let Some(leader) = self.deployment.leader(rival).filter(|_| rival != candidate) {
-                drop(Running::begin(leader, promote));
+                drop(Running::begin(leader, |node| promote(node, None)));
             }
         }
         let before = self.checker.homes();
@@ -111,15 +111,19 @@ impl Scenario<'_> {
         }
         let mut result = None;
         for _ in 0..if must_succeed { MAX_ATTEMPTS } else { 1 } {
+            // `region promote` names the lost Region, and `key promote` does not.
+            let lost =
+                Some(self.checker.home()?).filter(|it| *it != candidate && self.draw.chance(600));
+            // The operator has given that Region up, so the promotion hardly waits for it.
+            let awaited = responders.iter().filter(|it| Some(**it) != lost);
             // What an earlier promotion has left behind cannot be lost again.
             let current = self.checker.changes_of_newest_home();
-            let had = responders
-                .iter()
-                .flat_map(|it| self.checker.changes_of(*it));
+            let had = awaited.flat_map(|it| self.checker.changes_of(*it));
             let had: BTreeSet<u64> = had.filter(|change| current.contains(change)).collect();
             let own = self.checker.changes_of(candidate);
-            result = self.on_leader(candidate, promote)?;
-            if result.as_ref().is_some_and(is_promoted) {
+            result = self.on_leader(candidate, move |node| promote(node, lost))?;
+            // A former home that has just returned may take itself for the primary.
+            if result.as_ref().is_some_and(is_promoted) && self.checker.home()? == candidate {
                 return self.checker.check_promotion(candidate, &own, &had);
             }
             self.advance(RETRY_PAUSE_MS)?;
@@ -132,10 +136,15 @@ impl Scenario<'_> {
     }
 }
 
-async fn promote(node: SimulatedNode) -> Result<KeyResults, DriverError> {
+async fn promote(
+    node: SimulatedNode,
+    lost: Option<RegionNumber>,
+) -> Result<KeyResults, DriverError> {
     let deployment = node.group.applied().state.deployment();
     let key = identity_key_id(deployment.ok_or(DriverError::NotLeader)?);
-    node.promote(PromoteScope::Key(key), Force::Safe).await
+    let lost = lost.and_then(|region| region_name(region).parse().ok());
+    let scope = lost.map_or(PromoteScope::Key(key), PromoteScope::AllOf);
+    node.promote(scope, Force::Safe).await
 }
 
 fn is_promoted(result: &Result<KeyResults, DriverError>) -> bool {
