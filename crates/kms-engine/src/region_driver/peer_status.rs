@@ -266,6 +266,7 @@ fn regions(alarm: &Alarm) -> Vec<Region> {
         | Alarm::KeyLost { .. }
         | Alarm::ForcedDirectory { .. }
         | Alarm::UnsafePromotion { .. } => Vec::new(),
+        Alarm::IdentitiesUnchecked { regions } => regions.clone(),
     }
 }
 

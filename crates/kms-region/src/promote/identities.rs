@@ -134,10 +134,9 @@ impl IdentityCatchUp {
     }
 
     /// A majority has every safe change. Waiting for the others saves the rest, and is short for
-    /// those that are lost or silent, which would otherwise delay every failover.
+    /// the one that is declared lost, which would otherwise delay every failover.
     fn is_awaited(&self, cx: &Context, asked: &Promises<PromiseAnswer>, region: &Region) -> bool {
-        let is_gone = self.lost.as_ref() == Some(region) || cx.is_silent(region);
-        let limit_ms = match is_gone && !is_alive(cx, asked, region) {
+        let limit_ms = match self.lost.as_ref() == Some(region) && !is_alive(cx, asked, region) {
             true => cx.config.resend_ms,
             false => cx.config.silence_ms,
         };

@@ -76,7 +76,7 @@ fn is_revoked(world: &World, at: &str) -> bool {
 
 #[test]
 fn a_new_home_starts_from_the_newest_records_of_any_responder() {
-    // Among five, a majority promises before the Region that is ahead. 600 records need three parts.
+    // Of five, a majority promises before the Region that is ahead. 600 records are three parts.
     for (names, changes) in [
         (&["a", "b", "c"][..], 1),
         (&["a", "b", "c"], 600),

@@ -52,7 +52,8 @@ impl FailbackPlan {
                         plan.ready.entry(holder.clone()).or_default().push(key);
                     }
                     FailbackStage::MovedOn if is_current => {
-                        let (holder, primary) = (holder.clone(), register.primary.clone());
+                        let holder = holder.clone();
+                        let primary = register.primary.clone();
                         moved_on.insert(key, SkipReason::MovedOn { holder, primary });
                     }
                     FailbackStage::Evicted => drop(plan.skipped.insert(key, SkipReason::Evicted)),
