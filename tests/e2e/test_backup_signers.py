@@ -1,5 +1,6 @@
 """`backup verify` and the rehearsal pass for genuine signers, and fail for those that the kit cannot vouch for."""
 
+import re
 import shutil
 
 from harness.production import EAST, Production, until
@@ -56,8 +57,9 @@ def test_an_unsigned_backup_of_another_deployment_fails_with_the_kit(binary, tmp
         (tmp_path / name).mkdir()
     own, other = (Production(tmp_path / name, {EAST: 1}, scheduled_backups=False) for name in ("own", "other"))
     [node] = other.nodes
-    shutil.copy(own.operator / "backup.key.pub", node.directory)
-    node.config.write_text(node.config.read_text() + "\n[local]\nknows_level = 6\n")
+    recipient, setting = own.operator / "backup.key.pub", re.compile(r"(?m)^backup_recipients = .*")
+    config = setting.sub(setting.search(own.nodes[0].config.read_text())[0], node.config.read_text())
+    node.config.write_text(f"{config}\n[local]\nknows_level = 6\n")
     with other:
-        other.run("backup", "create", "--output", own.backups, "--recipient", own.operator / "backup.key.pub")
+        other.run("backup", "create", "--output", own.backups, "--recipient", recipient)
     assert "the backup is of deployment" in own.fails(*checks(own)[0])

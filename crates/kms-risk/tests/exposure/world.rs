@@ -225,7 +225,9 @@ impl World {
 
     pub(crate) fn remove(&mut self, at: u8) {
         self.states.remove(&at);
-        self.directory.voters.remove(&region(at));
+        let removal = DirectoryChange::Remove { region: region(at) };
+        let after = self.directory.after(&removal).unwrap();
+        (self.directory.voters, self.directory.removed) = (after.voters, after.removed);
         self.commit_directory();
         self.delete_replica(at);
     }
