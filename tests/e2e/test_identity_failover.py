@@ -134,3 +134,17 @@ def test_a_failback_returns_the_taken_keys_and_the_home_and_names_what_it_skips(
     assert site.run(*failback).stdout.startswith("0 keys returned")
     assert "To fail back by hand" in site.fails("region", "failback", "--to", WEST)
     assert "not a data Region" in site.fails("region", "failback", "--to", WITNESS)
+
+
+def test_a_failback_does_not_name_a_deposed_home_and_shows_the_lost_changes(site):
+    user, _ = site.create_user(EAST)
+    site.run("region", "isolate", EAST)
+    assert replication(site.client("iam", EAST).delete_user_policy(UserName=user, PolicyName="kms")) == "unconfirmed"
+    site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
+    failback = ["region", "failback", "--to", EAST, "--kit", site.kit]
+    early = site.json(*failback, "--wait", "1s", check=False)
+    assert (early["identity_home"], early["access_keys"], len(early["skipped"])) == (None, "", 1)
+
+    site.run("region", "return", EAST)
+    done = site.run(*failback)
+    assert f"The identity home is {EAST}" in done.stdout and user in done.stderr

@@ -8,7 +8,7 @@ use kms_admin::{
     access::Access,
     admin_messages::{self as messages, RegisterView, region_promote_request::What},
 };
-use kms_os::{say, say_err, span::Span};
+use kms_os::{say, say_err, span::Span, table::escape_text};
 use kms_state::Level;
 use kms_types::Region;
 use serde_json::json;
@@ -88,9 +88,20 @@ pub(super) async fn run(args: &FailbackArgs) -> Result<(), Failure> {
     let plan = patiently(failback.run(&access, args), &why).await?;
     let mut client = access.leader(Some(&args.to)).await?;
     let status = client.status(messages::StatusRequest::default()).await?;
+    let home_key = identity_key(&status).map(|key| key.to_string());
+    let skipped = failback.skipped(&plan, home_key.as_ref(), &args.to);
+    // A Region that has not heard of a promotion still takes itself for the home.
+    let is_known = home_key.is_some_and(|key| {
+        failback.returned.contains_key(&key)
+            || !skipped.contains_key(&key) && failback.unchecked.is_empty()
+    });
+    let home = Some(&status.identity_home).filter(|home| is_known && !home.is_empty());
     // Also when the home has moved in an interrupted run.
     let restored = async {
-        if !recovery_key.is_empty() && status.identity_home == status.region {
+        if home != Some(&status.region) {
+            return Ok(None);
+        }
+        if !recovery_key.is_empty() {
             let request = messages::RegionPromoteRequest {
                 recovery_key,
                 ..request(&args.to, &[])
@@ -102,16 +113,25 @@ pub(super) async fn run(args: &FailbackArgs) -> Result<(), Failure> {
     let restored = restored.await;
     let restored =
         restored.map(|report| report.into_iter().for_each(|it| failback.access_keys = it));
-    let home_key = identity_key(&status).map(|key| key.to_string());
-    let skipped = failback.skipped(&plan, home_key.as_ref(), &args.to);
+    // Among them are the IAM changes of this Region that the promotion lost.
+    let alarms = client
+        .status(messages::StatusRequest::default())
+        .await?
+        .alarms;
     let answer = json!({
         "returned": Vec::from_iter(failback.returned.iter().map(|(key, from)| json!({ "key": key, "from": from }))),
         "skipped": Vec::from_iter(skipped.iter().map(|(key, why)| json!({ "key": key, "reason": why }))),
         "unchecked_regions": failback.unchecked,
-        "identity_home": Some(&status.identity_home).filter(|home| !home.is_empty()),
+        "identity_home": home,
         "access_keys": failback.access_keys,
+        "alarms": alarms,
     });
-    say::answer(args.json, &answer, || failback.print(&skipped, &status));
+    say::answer(args.json, &answer, || {
+        failback.print(&skipped, &args.to, home)
+    });
+    for alarm in &alarms {
+        say_err!("alarm in {}: {}", args.to, escape_text(alarm));
+    }
     if failback.has_holder_below_level {
         return Err(no_record(&args.to, "a Region is below feature level 8"));
     }
@@ -242,7 +262,7 @@ impl Failback {
         skipped
     }
 
-    fn print(&self, skipped: &BTreeMap<String, String>, status: &messages::NodeStatus) {
+    fn print(&self, skipped: &BTreeMap<String, String>, to: &Region, home: Option<&String>) {
         let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (key, why) in skipped {
             by_reason.entry(why).or_default().push(key);
@@ -261,14 +281,12 @@ impl Failback {
         say!(
             "{} keys returned to {}, {} skipped",
             self.returned.len(),
-            status.region,
+            to,
             skipped.len()
         );
-        if !status.identity_home.is_empty() {
-            say!(
-                "The identity home is {}: send IAM changes there.",
-                status.identity_home
-            );
+        match home {
+            Some(home) => say!("The identity home is {home}: send IAM changes there."),
+            None => say!("The identity home is not known to have moved: keep your IAM endpoint."),
         }
         if !self.access_keys.is_empty() {
             say!("{}", self.access_keys);
