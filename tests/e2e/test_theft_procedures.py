@@ -136,7 +136,8 @@ def test_a_theft_is_recorded_by_a_run_that_continues_after_the_signing_key_has_c
         journal.write_text(json.dumps(unfinished | {"switch": switch}))
         site.run(*command, "--stolen")
         # The routine rekey's keys were on the nodes before the theft was reported.
-        assert exposed(site) == {"issuer", "credential", "sessions", "signing-key", "root-key"}
+        new_keys = {"signing-key", "root-key", "domain-key", "key-material"}
+        assert exposed(site) == {"issuer", "credential", "sessions", *new_keys}
         rekey(site, EAST)
         assert exposed(site) == {"issuer", "credential", "sessions"}
 
