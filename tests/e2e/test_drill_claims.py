@@ -194,3 +194,22 @@ def test_a_failover_command_that_fails_fails_the_drill(ledger):
     ledger.drill("failed", "--failover", "sh -c 'echo no standby; exit 2'", *ledger.started("correct"))
     [failed] = [check for check in ledger.report["checks"] if not check["held"]]
     assert failed["name"] == "the failover command succeeds" and "no standby" in failed["detail"]
+
+
+@pytest.mark.parametrize("is_vacuous", [True, False])
+def test_a_read_at_the_start_counts_only_with_a_check_that_needs_the_service(ledger, is_vacuous):
+    check = ["--check", "true"] if is_vacuous else ledger.check
+    flags = ["--prove", "--waive=permissions", *check, *ledger.started("unsealing")]
+    claims = ledger.drill("inconclusive" if is_vacuous else "passed", *flags, rto="20s")
+    assert claims["earlier-data"] == ("not-checked" if is_vacuous else "shown")
+
+
+def test_the_global_sts_endpoint_is_noticed_in_the_profile_that_the_setup_writes(ledger):
+    ledger.role(Resource="*")
+    flags = ledger.started("correct")
+    edit = "sed -i '/^.profile app/a STS_Regional_Endpoints = Legacy' $AWS_CONFIG_FILE"
+    # The sample's SDK would refuse that spelling.
+    start = ["sh", "-c", f"sed -i /Legacy/d $AWS_CONFIG_FILE; exec {shlex.join(ledger.command('correct'))}"]
+    flags[1] = shlex.join(["sh", "-c", f"{flags[1]} && {edit}"])
+    assert ledger.drill("passed", *flags[:5], *start)["permissions"] == "not-checked"
+    assert "sts_regional_endpoints" in ledger.printed

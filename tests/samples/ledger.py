@@ -7,6 +7,7 @@ pinned    reads a record only in the Region that wrote it
 worker    serves nothing, and wraps each data key in both Regions
 standby   uses only the second Region
 primary   uses only the first Region
+unsealing reads the old record only at its start, and serves it from memory
 """
 
 import contextlib
@@ -70,7 +71,7 @@ def work(path: str) -> bool:
 
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        self.send_response_only(200 if work(self.path) else 503)
+        self.send_response_only(200 if (KIND, self.path) == ("unsealing", "/old") or work(self.path) else 503)
         self.end_headers()
 
 
@@ -81,5 +82,5 @@ elif KIND == "worker":
         work("/new")
         work("/old")
         time.sleep(0.3)
-else:
+elif KIND != "unsealing" or work("/old"):
     http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[3])), Handler).serve_forever()

@@ -105,13 +105,11 @@ impl IamClient {
             .map(drop)
     }
 
-    /// Returns the ARN of the account's role of this name, if it can be read.
-    pub async fn role_arn(&self, name: &str) -> Option<String> {
-        let found: Value = self
-            .call("GetRole", &json!({ "RoleName": name }))
-            .await
-            .ok()?;
-        Some(found.pointer("/Role/Arn")?.as_str()?.to_owned())
+    /// Returns the ARN of the account's role of this name.
+    pub async fn role_arn(&self, name: &str) -> Result<String, CallFailure> {
+        let found: Value = self.call("GetRole", &json!({ "RoleName": name })).await?;
+        let arn = found.pointer("/Role/Arn").and_then(Value::as_str);
+        Ok(arn.unwrap_or_default().to_owned())
     }
 
     /// Returns `true` if the home has acknowledged the deletion as safe from any promotion.

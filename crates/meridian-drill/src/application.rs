@@ -124,7 +124,7 @@ impl Application {
             .await
             .map_err(SetupError::Application)?;
         if let Some(evidence) = &evidence {
-            evidence.lock().has_global_sts = identity::selects_global_sts(plan);
+            evidence.lock().has_global_sts = identity::selects_global_sts(plan, &environment);
         }
         let earlier_calls = match (&plan.command, &plan.probe_command) {
             // An application that runs already may have fetched its data keys before the drill.
@@ -294,6 +294,10 @@ impl Application {
             && (plan.probe.is_some() || !self.adopted.is_empty());
         report.ended = self.exit_status().await.filter(|_| !is_replaced);
         self.stop(true).await;
+        if let Some(evidence) = self.evidence.as_ref().filter(|_| !is_interrupted) {
+            let doubt = self.doubt_check(ground).await;
+            evidence.lock().check_doubt = doubt.map(str::to_owned);
+        }
         report.output = self
             .is_started_by_drill()
             .then(|| self.earlier_output.join("\n").trim().to_owned());

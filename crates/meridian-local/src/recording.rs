@@ -20,7 +20,7 @@ pub const PAGE_SIZE: usize = 100;
 /// The Region of IAM's control plane and of the global STS endpoint on AWS.
 pub(crate) const GLOBAL_REGION: &str = "us-east-1";
 const MAX_UNCOLLECTED: usize = 20_000;
-const MAX_CONTEXT_PAIRS: usize = 8;
+const MAX_CONTEXT_PAIRS: usize = 16;
 const MAX_TEXT_CHARS: usize = 300;
 /// A recording ends by itself, because a drill that is killed cannot end it.
 const LEASE: Duration = Duration::from_secs(60);
@@ -67,6 +67,9 @@ pub struct RecordedRequest {
     /// The first pairs of its encryption context, each as `NAME=VALUE`.
     #[serde(default)]
     pub context: Vec<String>,
+    /// Whether it has more pairs, or longer ones.
+    #[serde(default)]
+    pub is_context_cut: bool,
 }
 
 /// What a request asks, and of whom.
@@ -193,7 +196,13 @@ impl Recorder {
             uses: Vec::new(),
             refused: None,
             has_unknown_region: region.is_none(),
-            context: context_pairs(&input),
+            context: context_pairs(&input)
+                .take(MAX_CONTEXT_PAIRS)
+                .map(|it| shortened(&it))
+                .collect(),
+            is_context_cut: context_pairs(&input)
+                .enumerate()
+                .any(|(index, pair)| index >= MAX_CONTEXT_PAIRS || pair != shortened(&pair)),
         };
         recording.push(arrived.clone());
         Some(PendingRequest {
@@ -293,15 +302,13 @@ fn named_key(input: &Value) -> Option<String> {
         .or_else(|| Some(key_of_ciphertext(input)?.to_string()))
 }
 
-fn context_pairs(input: &Value) -> Vec<String> {
+fn context_pairs(input: &Value) -> impl Iterator<Item = String> {
     let pairs = input
         .get("EncryptionContext")
         .and_then(Value::as_object)
         .into_iter()
         .flatten();
-    let pairs =
-        pairs.filter_map(|(name, value)| Some(shortened(&format!("{name}={}", value.as_str()?))));
-    pairs.take(MAX_CONTEXT_PAIRS).collect()
+    pairs.filter_map(|(name, value)| Some(format!("{name}={}", value.as_str()?)))
 }
 
 fn shortened(text: &str) -> String {

@@ -52,10 +52,7 @@ pub(crate) fn write(
 /// Returns the `role_arn` of each profile that has one, in the user's files or in those of
 /// `environment`, which a command may have changed.
 pub fn roles(environment: &Environment) -> BTreeMap<String, String> {
-    let own = FILES
-        .iter()
-        .filter_map(|(variable, _)| environment.get(variable));
-    let roles = read(users_files().chain(own.map(PathBuf::from)), "role_arn");
+    let roles = read(all_files(environment), "role_arn");
     let roles = roles.into_iter().filter(|(name, _)| is_valid(name));
     roles
         .filter_map(|(name, role)| Some((name, role?)))
@@ -63,11 +60,11 @@ pub fn roles(environment: &Environment) -> BTreeMap<String, String> {
 }
 
 /// Whether the user's settings send STS requests to the global endpoint in us-east-1.
-pub fn selects_global_sts(profile: &str) -> bool {
+pub fn selects_global_sts(profile: &str, environment: &Environment) -> bool {
     let variable =
         env::var_os("AWS_STS_REGIONAL_ENDPOINTS").map(|it| it.to_string_lossy().into_owned());
     let setting = || {
-        read(users_files(), "sts_regional_endpoints")
+        read(all_files(environment), "sts_regional_endpoints")
             .remove(profile)
             .flatten()
     };
@@ -149,6 +146,13 @@ fn with_identity(text: &str, header: &str, identity: &str) -> String {
         }
     }
     result
+}
+
+fn all_files(environment: &Environment) -> impl Iterator<Item = PathBuf> {
+    let own = FILES
+        .iter()
+        .filter_map(|(variable, _)| environment.get(variable));
+    users_files().chain(own.map(PathBuf::from))
 }
 
 fn users_files() -> impl Iterator<Item = PathBuf> {

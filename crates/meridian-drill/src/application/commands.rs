@@ -19,6 +19,8 @@ use crate::{definition::Time, error::Error, ground::Ground};
 const FAILOVER_ID: &str = "meridian-failover";
 /// After a failure, the check must succeed this often in a row, so that it does not pass by luck.
 const CONFIRMATIONS: u64 = 3;
+/// What a busy machine may add to the usual time of a check.
+const CHECK_SLACK_MS: u64 = 2_000;
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
 
 impl Application {
@@ -93,6 +95,26 @@ impl Application {
             failures,
             error,
         });
+    }
+
+    /// Only a check that needs the running service can depend on what that read at its start. So
+    /// this runs it once more, after the service has been stopped for good.
+    pub(super) async fn doubt_check(&self, ground: &Ground) -> Option<&'static str> {
+        let is_relevant = self.plan.has_probe() && !self.restarts.is_empty();
+        let command = self.plan.check.as_ref().filter(|_| is_relevant)?;
+        // A probe or a check that waits for the service needs it.
+        let limit = Time::from_ms(2 * self.check_ms + CHECK_SLACK_MS);
+        let is_stopped = match self.new_probe(ground).await {
+            Ok(mut probe) => !timeout(limit.duration(), probe.check())
+                .await
+                .is_ok_and(|it| it.1.is_ok()),
+            Err(_) => false,
+        };
+        if !is_stopped {
+            return Some("the drill cannot stop it to see whether your check needs it");
+        }
+        let has_succeeded = self.run_check(command, limit).await.is_ok();
+        has_succeeded.then_some("your check also succeeds while it is stopped")
     }
 
     /// Marks the check's own requests, which show nothing about the application's failover.

@@ -75,12 +75,15 @@ impl DataHistory {
 
     /// Notes a successful use of the application, or at time zero of its setup.
     pub(super) fn add_use(&mut self, used: &KeyUse, at_ms: u64, item: Option<usize>) {
-        let Some(origin) = used.fingerprint.and_then(|it| self.origins.get(&it)) else {
+        let needs_kms = used.ciphertext.is_some() || needs_kms_to_verify(&used.request.operation);
+        let Some(fingerprint) = used.fingerprint.filter(|_| needs_kms) else {
             return;
         };
-        if used.ciphertext.is_none() && !needs_kms_to_verify(&used.request.operation) {
+        let Some(origin) = self.origins.get(&fingerprint) else {
+            // Beyond the limit, a read shows nothing, but its key must still be shown readable.
+            self.keys.entry(used.key.clone()).or_insert(at_ms);
             return;
-        }
+        };
         let key = origin.key.as_ref().unwrap_or(&used.key);
         self.keys.entry(key.clone()).or_insert(at_ms);
         if origin.key.is_none() && key.key.is_multi_region() {

@@ -39,6 +39,9 @@ pub struct GatewayEvidence {
     pub(super) has_unplaced_sts: bool,
     /// Whether its settings name the global STS endpoint.
     pub(super) has_global_sts: bool,
+    /// Why its check may be independent of what it reads at its start.
+    #[serde(default)]
+    pub(super) check_doubt: Option<String>,
     /// A request's time may be this much too late, because the gateway has its own clock.
     pub(super) max_delay_ms: u64,
     pub(super) losses: Vec<RegionLoss>,
@@ -184,6 +187,7 @@ impl GatewayEvidence {
                     self.requests.disown();
                     self.data.disown();
                     self.history.disown();
+                    self.contexts = ContextLog::default();
                     self.identities = Identities::default();
                     self.has_unplaced_sts = false;
                 }

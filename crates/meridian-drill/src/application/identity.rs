@@ -93,13 +93,18 @@ impl ProfileRoles {
         for (profile, arn) in profiles::roles(environment) {
             let name = arn.rsplit('/').next().unwrap_or_default();
             match iam.role_arn(name).await {
-                Some(role) => found.push((profile, role)),
-                None if profile == selected => {
+                Ok(role) => found.push((profile, role)),
+                Err(_) if profile != selected => {}
+                Err(error) if error.code == "NoSuchEntity" => {
                     roles.problem = Some(format!(
                         "let the setup create the role `{name}` of the profile `{profile}`"
                     ));
                 }
-                None => {}
+                Err(error) => {
+                    roles.problem = Some(format!(
+                        "the role `{name}` of the profile `{profile}` could not be read: {error}"
+                    ));
+                }
             }
         }
         if found.is_empty() {
@@ -136,11 +141,11 @@ impl ProfileRoles {
 }
 
 /// Whether the application would ask the global STS endpoint, were it not given the cluster's.
-pub(super) fn selects_global_sts(plan: &ApplicationPlan) -> bool {
+pub(super) fn selects_global_sts(plan: &ApplicationPlan, environment: &Environment) -> bool {
     let in_command = variable_in_commands(plan, "AWS_STS_REGIONAL_ENDPOINTS=");
     in_command.map_or_else(
-        || profiles::selects_global_sts(&selected_profile(plan)),
-        |it| it == "legacy",
+        || profiles::selects_global_sts(&selected_profile(plan), environment),
+        |it| it.eq_ignore_ascii_case("legacy"),
     )
 }
 

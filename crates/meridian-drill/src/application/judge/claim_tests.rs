@@ -304,23 +304,12 @@ impl Simulation {
             _ => RequestResult::Succeeded,
         };
         let is_ok = result == RequestResult::Succeeded;
-        let is_read = operation == "Decrypt";
-        let data = if is_read { OLD } else { self.requests };
-        let key =
-            format!("arn:aws:kms:{region}:000000000000:key/mrk-1234abcd12ab44cd96ef1234567890ab");
-        let used = KeyUse {
-            key: key.parse().unwrap(),
-            alias: None,
-            caller: CallerId::default(),
-            ciphertext: (!operation.contains("Mac")).then(|| data.to_string()),
-            is_presented: is_read,
-            is_decrypted: is_read,
-            context: serde_json::Value::Null,
-            algorithm: None,
-            key_name: None,
-            request: KeyRequest::new(operation, &serde_json::Value::Null),
-            fingerprint: Some(data),
+        let data = if operation == "Decrypt" {
+            OLD
+        } else {
+            self.requests
         };
+        let used = key_use(region, operation, data);
         self.evidence.add(RecordedRequest {
             id: self.requests,
             at_ms: self.now_ms,
@@ -373,6 +362,24 @@ impl Simulation {
         self.evidence.data.items[item]
             .elsewhere
             .insert(SPARE.parse().unwrap(), vec![obstacle]);
+    }
+}
+
+fn key_use(region: &str, operation: &str, data: u64) -> KeyUse {
+    let is_read = operation == "Decrypt";
+    let key = format!("arn:aws:kms:{region}:000000000000:key/mrk-1234abcd12ab44cd96ef1234567890ab");
+    KeyUse {
+        key: key.parse().unwrap(),
+        alias: None,
+        caller: CallerId::default(),
+        ciphertext: (!operation.contains("Mac")).then(|| data.to_string()),
+        is_presented: is_read,
+        is_decrypted: is_read,
+        context: serde_json::Value::Null,
+        algorithm: None,
+        key_name: None,
+        request: KeyRequest::new(operation, &serde_json::Value::Null),
+        fingerprint: Some(data),
     }
 }
 
@@ -676,4 +683,66 @@ fn the_global_sts_endpoint_leaves_the_start_of_a_role_unchecked() {
         claims::in_words(&run.judge(false, &[]).claims),
         "not checked: starts, permissions"
     );
+}
+
+#[test]
+fn a_key_is_not_forgotten_because_the_drill_has_seen_many_ciphertexts() {
+    let mut run = Simulation::run(correct());
+    let used = |key: &str, fingerprint| KeyUse {
+        key: format!("arn:aws:kms:{HOME}:000000000000:key/{key}")
+            .parse()
+            .unwrap(),
+        fingerprint: Some(fingerprint),
+        ..key_use(HOME, "Encrypt", 0)
+    };
+    for fingerprint in 0..200_000 {
+        let other = used(
+            "1234abcd-12ab-44cd-96ef-1234567890ab",
+            1 << 40 | fingerprint,
+        );
+        run.evidence.history.add_origin(&other, 1_500);
+    }
+    assert_eq!(state(&run.judge(false, &[]), Claim::EarlierData), Shown);
+    let unread = used("5678abcd-12ab-44cd-96ef-1234567890ab", 1 << 41);
+    run.evidence.history.add_origin(&unread, 2_000);
+    run.evidence.history.add_use(&unread, 2_000, None);
+    assert_eq!(
+        state(&run.judge(false, &[]), Claim::EarlierData),
+        NotChecked
+    );
+}
+
+#[test]
+fn contexts_beyond_the_limits_leave_the_writes_unchecked() {
+    let many = Vec::from_iter((0..=100_000).map(|id| format!("id={id}")));
+    for (context, is_context_cut) in [(many, false), (Vec::new(), true)] {
+        let mut run = Simulation::run(correct());
+        run.evidence.add(RecordedRequest {
+            at_ms: run.faults[0].from_ms,
+            context,
+            is_context_cut,
+            ..request("Encrypt", HOME, unavailable())
+        });
+        assert_eq!(state(&run.judge(false, &[]), Claim::Writes), NotChecked);
+    }
+}
+
+#[test]
+fn a_read_at_the_start_counts_only_with_a_check_that_needs_the_service() {
+    for (has_vacuous_check, expected) in [(false, Shown), (true, NotChecked)] {
+        let mut run = Simulation::run(Service {
+            check: UserCheck::Trivial,
+            ..correct()
+        });
+        let end_ms = run.now_ms;
+        for at_ms in Vec::from_iter(run.restarts.iter().map(|it| it.from_ms)) {
+            run.now_ms = at_ms + 50;
+            run.call(SPARE, "Decrypt");
+        }
+        run.now_ms = end_ms;
+        run.evidence.check_doubt = has_vacuous_check.then(String::new);
+        let claims = run.judge(true, &[]).claims;
+        assert_eq!(claims[2].state, expected, "{claims:#?}");
+        assert!(claims[2].evidence.contains("start"), "{claims:#?}");
+    }
 }

@@ -136,10 +136,7 @@ impl Judgement {
                 ),
             });
         }
-        if let Some((operation, pair)) = evidence.contexts.unserved() {
-            let sentence = format!(
-                "No other Region served the application's {operation} with the encryption context {pair}; check that nothing depends on that"
-            );
+        for (operation, sentence) in evidence.contexts.doubts() {
             let claim = if operation == "Decrypt" {
                 Claim::EarlierData
             } else {

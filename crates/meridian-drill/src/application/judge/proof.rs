@@ -3,6 +3,7 @@
 
 use clap::ValueEnum;
 use kms_os::table::escape_text;
+use kms_types::KeyId;
 use meridian_replicas::ObstacleKind;
 use meridian_report::Verdict::{Failed, Inconclusive, Passed};
 use std::collections::BTreeSet;
@@ -30,7 +31,7 @@ const MAX_PAUSE_MS: u64 = 300;
 const MIN_TELLING_WRITES: u64 = 6;
 
 /// What shows a claim, or else why it is not checked.
-type Finding = Result<String, String>;
+type Support = Result<String, String>;
 
 /// One steady fault.
 struct Period {
@@ -132,7 +133,7 @@ impl<'a> Proof<'a> {
         }
     }
 
-    fn show(&self, claim: Claim) -> Finding {
+    fn show(&self, claim: Claim) -> Support {
         match claim {
             Claim::Serving => self.serving(),
             Claim::Writes => self.writes(self.evidence()?),
@@ -167,7 +168,7 @@ impl<'a> Proof<'a> {
         }
     }
 
-    fn serving(&self) -> Finding {
+    fn serving(&self) -> Support {
         let has_probe = self.run.plan.has_probe();
         let rto_ms = self.run.rto_ms();
         let times = self.in_each_kind(|period| {
@@ -198,7 +199,7 @@ impl<'a> Proof<'a> {
         })
     }
 
-    fn writes(&self, evidence: &GatewayEvidence) -> Finding {
+    fn writes(&self, evidence: &GatewayEvidence) -> Support {
         let counts = self.in_each_kind(|period| {
             // A write may need more than the request that succeeded.
             if period.recovery.verdict(self.run.rto_ms()) != Passed {
@@ -267,39 +268,23 @@ impl<'a> Proof<'a> {
         self.run.plan.has_probe() && by_chance >= MIN_TELLING_WRITES && in_pauses * 4 <= by_chance
     }
 
-    fn earlier_data(&self, evidence: &GatewayEvidence) -> Finding {
+    fn earlier_data(&self, evidence: &GatewayEvidence) -> Support {
         let keys = self.in_each_kind(|Period { loss, .. }| {
             let needed = evidence.history.keys_at_risk(loss);
-            let reads = evidence
-                .history
-                .reads_in(loss)
-                .filter(|it| self.is_observed(evidence, it, loss));
-            let reads = Vec::from_iter(reads);
+            let reads = evidence.history.reads_in(loss);
+            let reads = Vec::from_iter(reads.filter(|it| self.is_observed(evidence, it)));
             let mut read = evidence.keys_of(&reads, loss);
-            // Vault wraps its root key anew once it has read it in another Region, and from then on
-            // starts with that copy.
-            let moved = evidence
-                .history
-                .reads_elsewhere(loss)
-                .filter(|it| it.at_ms < loss.from_ms && it.is_of_lost_data(loss));
-            let moved = BTreeSet::from_iter(moved.map(|it| it.key.key));
-            let at_start = reads
-                .iter()
-                .filter(|it| self.is_for_start(evidence, it, loss));
-            read.extend(
-                at_start
-                    .map(|it| it.key.key)
-                    .filter(|it| moved.contains(it)),
-            );
+            let needs_start = !needed.is_subset(&read);
+            read.extend(self.keys_read_at_start(evidence, loss));
             let advice = match self.run.plan.check {
                 Some(_) => "let your --check read some through KMS, or --waive earlier-data",
                 None => "add a --check that reads some, or --waive earlier-data",
             };
             match needed.difference(&read).next() {
-                None if !needed.is_empty() => Ok((
-                    needed.len(),
-                    reads.iter().all(|it| self.is_for_start(evidence, it, loss)),
+                None if needs_start && let Some(doubt) = &evidence.check_doubt => Err(format!(
+                    "It read earlier data only at its start, and {doubt}; {advice}"
                 )),
+                None if !needed.is_empty() => Ok((needed.len(), needs_start)),
                 None => Err(format!(
                     "It used no earlier data from the lost Region; {advice}"
                 )),
@@ -311,8 +296,8 @@ impl<'a> Proof<'a> {
                 )),
             }
         })?;
-        let caveat = match keys.iter().all(|(_, is_only_at_start)| *is_only_at_start) {
-            true => ", but only at its start; not checked: data that it decrypts with KMS later",
+        let caveat = match keys.iter().any(|(_, needs_start)| *needs_start) {
+            true => ", at its start; not checked: data that it decrypts with KMS later",
             false => "",
         };
         let keys = counted(keys.iter().map(|it| it.0).max().unwrap_or(0), "key");
@@ -322,36 +307,45 @@ impl<'a> Proof<'a> {
     }
 
     /// Whether the read was for a successful check or probe.
-    fn is_observed(&self, evidence: &GatewayEvidence, read: &Read, loss: &RegionLoss) -> bool {
+    fn is_observed(&self, evidence: &GatewayEvidence, read: &Read) -> bool {
         let samples = &self.application.samples;
         let next = samples.partition_point(|it| it.to_ms + evidence.max_delay_ms < read.at_ms);
-        let mut probe = samples
-            .get(next)
-            .into_iter()
-            .filter(|it| it.error.is_none());
-        let is_for_probe = probe.any(|it| is_between(evidence, read, it.from_ms, it.to_ms));
+        let is_for_probe = samples.get(next).is_some_and(|it| {
+            it.error.is_none() && is_between(evidence, read, it.from_ms, it.to_ms)
+        });
         let mut checks = self.run.checks().filter(|it| it.error.is_none());
         checks.any(|it| is_between(evidence, read, it.from_ms, it.to_ms))
-            || self.run.plan.has_probe()
-                && !read.may_be_new()
-                && (is_for_probe || self.is_for_start(evidence, read, loss))
+            || self.run.plan.has_probe() && !read.may_be_new() && is_for_probe
     }
 
     /// A program such as Vault reads its key only when it starts. That counts if a check follows.
-    fn is_for_start(&self, evidence: &GatewayEvidence, read: &Read, loss: &RegionLoss) -> bool {
-        let mut starts = self
-            .application
-            .restarts
+    fn keys_read_at_start(&self, evidence: &GatewayEvidence, loss: &RegionLoss) -> BTreeSet<KeyId> {
+        let reads = evidence.history.reads_in(loss).filter(|read| {
+            let mut starts = self.application.restarts.iter();
+            let mut checks = self.run.checks();
+            self.run.plan.has_probe()
+                && !read.may_be_new()
+                && starts.any(|it| {
+                    it.error.is_none() && is_between(evidence, read, it.from_ms, it.to_ms)
+                })
+                && checks.any(|it| it.from_ms >= read.at_ms && loss.contains(it.from_ms))
+        });
+        let reads = Vec::from_iter(reads);
+        // It may wrap its key anew once it has read it in another Region, and from then on start
+        // with that copy.
+        let moved = evidence
+            .history
+            .reads_elsewhere(loss)
+            .filter(|it| it.at_ms < loss.from_ms && it.is_of_lost_data(loss));
+        let moved = BTreeSet::from_iter(moved.map(|it| it.key.key));
+        let copied = reads
             .iter()
-            .filter(|it| it.error.is_none());
-        starts.any(|it| is_between(evidence, read, it.from_ms, it.to_ms))
-            && self
-                .run
-                .checks()
-                .any(|it| it.from_ms >= read.at_ms && loss.contains(it.from_ms))
+            .map(|it| it.key.key)
+            .filter(|it| moved.contains(it));
+        copied.chain(evidence.keys_of(&reads, loss)).collect()
     }
 
-    fn starts(&self) -> Finding {
+    fn starts(&self) -> Support {
         let plan = self.run.plan;
         let times = self.in_each_kind(|Period { loss, .. }| {
             let mut restarts = self.application.restarts.iter();
@@ -377,7 +371,7 @@ impl<'a> Proof<'a> {
         })
     }
 
-    fn permissions(&self, evidence: &GatewayEvidence) -> Finding {
+    fn permissions(&self, evidence: &GatewayEvidence) -> Support {
         let arns = &evidence.identities.arns;
         if let Some(root) = arns.iter().find(|it| it.ends_with(":root")) {
             let advice =

@@ -325,6 +325,7 @@ pub(super) fn request(operation: &str, region: &str, result: RequestResult) -> R
         refused: None,
         has_unknown_region: false,
         context: Vec::new(),
+        is_context_cut: false,
     }
 }
 
