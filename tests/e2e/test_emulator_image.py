@@ -1,6 +1,8 @@
 """The image `meridian-emulator` under Docker, used as the emulators' images are."""
 
 import json
+import re
+import shlex
 import shutil
 import subprocess
 
@@ -18,6 +20,32 @@ SOCKET = "-v /var/run/docker.sock:/var/run/docker.sock"
 ROUND_TRIP = """
 result = kms.decrypt(CiphertextBlob=kms.encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"])
 print(result["Plaintext"].decode(), result["KeyId"])
+"""
+# The host has no route out, so each script makes the package that it installs.
+APT_INSTALL = r"""
+mkdir -p greet/DEBIAN greet/usr/bin
+printf 'Package: greet\nVersion: 1\nArchitecture: all\nMaintainer: none\nDescription: none\n' >greet/DEBIAN/control
+printf '#!/bin/sh\necho installed\n' >greet/usr/bin/greet
+chmod +x greet/usr/bin/greet
+dpkg-deb --build greet
+(cat greet/DEBIAN/control; echo Filename: ./greet.deb; stat -c 'Size: %s' greet.deb) >Packages
+echo "SHA256: $(sha256sum greet.deb | cut -c -64)" >>Packages
+echo "deb [trusted=yes] copy:$PWD ./" >/etc/apt/sources.list
+apt update
+apt-get install -y greet
+greet
+"""
+PIP_INSTALL = r"""
+mkdir greet-1.dist-info
+printf 'Metadata-Version: 2.1\nName: greet\nVersion: 1\n' >greet-1.dist-info/METADATA
+printf 'Wheel-Version: 1.0\nRoot-Is-Purelib: true\n' >greet-1.dist-info/WHEEL
+touch greet-1.dist-info/RECORD
+echo 'print("installed")' >greet.py
+zip -r greet-1-py3-none-any.whl greet*
+unzip -t greet-1-py3-none-any.whl
+pip install --no-index --find-links . greet
+cd /
+python -m greet
 """
 
 
@@ -87,6 +115,36 @@ def test_a_hook_uses_other_services(host, shared):
     assert '"s3": "running"' in host.run("curl -f 127.0.0.1:4566/_localstack/health")
     host.run(f"{aws} kms disable-key --key-id arn:aws:kms:us-east-1:000000000000:key/{KEY_ID}")
     assert "DisabledException" in host.attempt(f"{aws} s3 cp s3://orders/1 -").stderr
+
+
+def test_an_entrypoint_installs_offline_what_the_image_has(host, shared):
+    entrypoint = ["sh", "-ec", "apt-get install -y jq zip unzip; pip3 install awscli-local; exec docker-entrypoint.sh"]
+    compose = project(shared / "entrypoint", "keys.sh", HOOK, 4566, entrypoint=entrypoint, environment=["SERVICES=kms"])
+    assert host.run(f"{compose} run --rm app") == f"kept arn:aws:kms:us-east-1:000000000000:key/{KEY_ID}"
+
+
+def run_in_image(host, script):
+    return host.run(f"docker run --rm --network none --entrypoint sh {IMAGE} -ec {shlex.quote(script)}")
+
+
+def test_apt_updates_without_a_network(host):
+    assert "jq is already the newest version" in run_in_image(host, "apt-get update; apt-get install -y jq")
+
+
+@pytest.mark.parametrize("script", [APT_INSTALL, PIP_INSTALL], ids=["apt", "pip"])
+def test_a_new_package_can_be_installed(host, script):
+    assert run_in_image(host, script).splitlines()[-1] == "installed"
+
+
+def test_pip_can_remove_itself_as_an_upgrade_does(host):
+    assert "Successfully uninstalled pip" in run_in_image(host, "pip uninstall --yes pip")
+
+
+def test_the_image_has_no_package_settings_of_the_build_machine(host):
+    assert run_in_image(host, "pip config list; ls -A /usr/local/share/ca-certificates") == ""
+    assert "proxy" not in run_in_image(host, "apt-config dump").lower()
+    sources = run_in_image(host, "apt-get update --print-uris").splitlines()
+    assert sources and all(re.match(r"'http://\w+\.debian\.org/", source) for source in sources), sources
 
 
 def test_testcontainers_for_python(host, shared):
