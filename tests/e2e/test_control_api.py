@@ -220,6 +220,17 @@ def test_the_java_example_passes(api, tmp_path):
     assert [call["status"] for call in api("GET", "/v1/calls")["calls"] if call["operation"] == "Decrypt"] == [503, 200]
 
 
+@pytest.mark.full
+def test_the_go_example_passes(api, tmp_path):
+    debian.program("go", "golang-go")
+    debian.library("/usr/share/gocode/src/github.com/aws/aws-sdk-go-v2", "golang-github-aws-aws-sdk-go-v2-dev")
+    assert subprocess.check_output(["gofmt", "-d", EXAMPLES], text=True) == ""
+    shutil.copy(EXAMPLES / "region_loss_test.go", tmp_path)
+    go = ["env", "GO111MODULE=off", "GOPATH=/usr/share/gocode", "go"]
+    run_example(api, tmp_path, *go, "test", "-count=1", "-vet=all")
+    assert [call["status"] for call in api("GET", "/v1/calls")["calls"] if call["operation"] == "Decrypt"] == [503, 200]
+
+
 def test_the_compose_file_uses_flags_that_exist():
     command = yaml.safe_load((EXAMPLES / "compose.yaml").read_text())["services"]["kms"]["command"]
     assert "Usage" in meridian(*command, "--help").stdout
