@@ -213,3 +213,10 @@ def test_the_global_sts_endpoint_is_noticed_in_the_profile_that_the_setup_writes
     flags[1] = shlex.join(["sh", "-c", f"{flags[1]} && {edit}"])
     assert ledger.drill("passed", *flags[:5], *start)["permissions"] == "not-checked"
     assert "sts_regional_endpoints" in ledger.printed
+
+
+def test_a_start_is_not_shown_by_a_probe_command_that_needs_no_service(ledger):
+    probe = shlex.join(programs.python("ledger.py", "probe", ledger.name, ledger.port))
+    flags = ["--prove", "--waive=earlier-data,permissions", *ledger.started("correct")[:2], "--probe-command", probe]
+    assert ledger.drill("inconclusive", *flags, "--", "sleep", "600", rto="20s")["starts"] == "not-checked"
+    assert "its command is stopped" in " ".join(ledger.printed.split())

@@ -7,6 +7,7 @@ pinned    reads a record only in the Region that wrote it
 worker    serves nothing, and wraps each data key in both Regions
 standby   uses only the second Region
 primary   uses only the first Region
+probe     writes one record, and ends
 unsealing reads the old record only at its start, and serves it from memory
 """
 
@@ -77,6 +78,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 if KIND == "setup":
     setup()
+elif KIND == "probe":
+    sys.exit(not work("/new"))
 elif KIND == "worker":
     while True:
         work("/new")

@@ -294,9 +294,12 @@ impl Application {
             && (plan.probe.is_some() || !self.adopted.is_empty());
         report.ended = self.exit_status().await.filter(|_| !is_replaced);
         self.stop(true).await;
-        if let Some(evidence) = self.evidence.as_ref().filter(|_| !is_interrupted) {
-            let doubt = self.doubt_check(ground).await;
-            evidence.lock().check_doubt = doubt.map(str::to_owned);
+        if !is_interrupted && self.plan.has_probe() && !self.restarts.is_empty() {
+            report.outlives_command = self.still_serves(ground).await;
+            let doubt = self.doubt_check(report.outlives_command).await;
+            if let Some(evidence) = &self.evidence {
+                evidence.lock().check_doubt = doubt.map(str::to_owned);
+            }
         }
         report.output = self
             .is_started_by_drill()

@@ -305,6 +305,7 @@ fn named_key(input: &Value) -> Option<String> {
 fn context_pairs(input: &Value) -> impl Iterator<Item = String> {
     let pairs = input
         .get("EncryptionContext")
+        .or(input.get("DestinationEncryptionContext"))
         .and_then(Value::as_object)
         .into_iter()
         .flatten();

@@ -59,18 +59,18 @@ pub fn roles(environment: &Environment) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// Whether the user's settings send STS requests to the global endpoint in us-east-1.
-pub fn selects_global_sts(profile: &str, environment: &Environment) -> bool {
-    let variable =
-        env::var_os("AWS_STS_REGIONAL_ENDPOINTS").map(|it| it.to_string_lossy().into_owned());
-    let setting = || {
-        read(all_files(environment), "sts_regional_endpoints")
-            .remove(profile)
-            .flatten()
-    };
-    variable
-        .or_else(setting)
-        .is_some_and(|it| it.eq_ignore_ascii_case("legacy"))
+/// Whether the user's settings may send STS requests to the global endpoint in us-east-1. A program
+/// can choose any profile with a role by itself.
+pub fn selects_global_sts(selected: &str, environment: &Environment) -> bool {
+    let is_legacy = |value: &str| value.eq_ignore_ascii_case("legacy");
+    if let Some(value) = env::var_os("AWS_STS_REGIONAL_ENDPOINTS") {
+        return is_legacy(&value.to_string_lossy());
+    }
+    let roles = roles(environment);
+    let mut settings = read(all_files(environment), "sts_regional_endpoints").into_iter();
+    settings.any(|(name, value)| {
+        (name == selected || roles.contains_key(&name)) && value.is_some_and(|it| is_legacy(&it))
+    })
 }
 
 /// Removes the sessions that the AWS CLI keeps between its runs, which a new machine would lack.

@@ -97,24 +97,32 @@ impl Application {
         });
     }
 
-    /// Only a check that needs the running service can depend on what that read at its start. So
-    /// this runs it once more, after the service has been stopped for good.
-    pub(super) async fn doubt_check(&self, ground: &Ground) -> Option<&'static str> {
-        let is_relevant = self.plan.has_probe() && !self.restarts.is_empty();
-        let command = self.plan.check.as_ref().filter(|_| is_relevant)?;
-        // A probe or a check that waits for the service needs it.
-        let limit = Time::from_ms(2 * self.check_ms + CHECK_SLACK_MS);
-        let is_stopped = match self.new_probe(ground).await {
-            Ok(mut probe) => !timeout(limit.duration(), probe.check())
-                .await
-                .is_ok_and(|it| it.1.is_ok()),
-            Err(_) => false,
+    /// Probes once more, after the service has been stopped for good.
+    pub(super) async fn still_serves(&self, ground: &Ground) -> bool {
+        let Ok(mut probe) = self.new_probe(ground).await else {
+            return true;
         };
-        if !is_stopped {
+        let probed = timeout(self.limit_without_service().duration(), probe.check()).await;
+        probed.is_ok_and(|it| it.1.is_ok())
+    }
+
+    /// Only a check that needs the running service can depend on what that read at its start. So
+    /// this runs it once more, too.
+    pub(super) async fn doubt_check(&self, still_serves: bool) -> Option<&'static str> {
+        let command = self.plan.check.as_ref()?;
+        if still_serves {
             return Some("the drill cannot stop it to see whether your check needs it");
         }
-        let has_succeeded = self.run_check(command, limit).await.is_ok();
-        has_succeeded.then_some("your check also succeeds while it is stopped")
+        let ran = self.run_check(command, self.limit_without_service()).await;
+        ran.is_ok()
+            .then_some("your check also succeeds while it is stopped")
+    }
+
+    /// A probe or a check that takes longer is waiting for the service, and so needs it.
+    fn limit_without_service(&self) -> Time {
+        let log = self.log.borrow();
+        let probe_ms = log.ended.last().map_or(0, |it| it.to_ms - it.from_ms);
+        Time::from_ms(2 * self.check_ms.max(probe_ms) + CHECK_SLACK_MS)
     }
 
     /// Marks the check's own requests, which show nothing about the application's failover.

@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::requests::{RegionLoss, purpose};
 
 const MAX_PAIRS: usize = 100_000;
-/// Stands for the pairs beyond a limit. No real pair lacks the `=`.
+/// Stands for the pairs beyond a limit.
 const UNRECORDED: &str = "";
+/// A pair that fails only for a moment of one loss may be the id of one record.
+const MIN_JOB_MS: u64 = 2_000;
 
-/// For each kind of operation, what became of each pair of a context during the losses.
+/// For each kind of operation, what became of each pair of a context, and of each set of names.
 #[derive(Debug, Clone, Default, Serialize)]
 #[cfg_attr(test, derive(serde::Deserialize))]
 pub(super) struct ContextLog(BTreeMap<String, BTreeMap<String, PairResults>>);
@@ -21,28 +23,39 @@ pub(super) struct ContextLog(BTreeMap<String, BTreeMap<String, PairResults>>);
 struct PairResults {
     /// The starts of the losses in which it failed.
     failed_in: BTreeSet<u64>,
-    was_served: bool,
+    /// Those in which a survivor served it.
+    served_in: BTreeSet<u64>,
+    first_failure_ms: Option<u64>,
+    last_failure_ms: u64,
 }
 
 impl ContextLog {
     pub(super) fn add(&mut self, request: &RecordedRequest, loss: &RegionLoss) {
         let is_lost = loss.lost.contains(&request.target.region);
         let has_succeeded = request.result == RequestResult::Succeeded;
-        if request.took_ms.is_none() || is_lost == has_succeeded {
+        let operation = purpose(&request.target);
+        if request.took_ms.is_none()
+            || is_lost == has_succeeded
+            || !matches!(operation, "Encrypt" | "Decrypt" | "ReEncrypt")
+        {
             return;
         }
-        let pairs = self
-            .0
-            .entry(purpose(&request.target).to_owned())
-            .or_default();
+        let pairs = self.0.entry(operation.to_owned()).or_default();
+        let names = request.context.iter().filter_map(|it| it.split('=').next());
+        let names = format!("{{{}}}", Vec::from_iter(names).join(", "));
         let mut is_cut = request.is_context_cut;
-        for pair in &request.context {
-            if pairs.len() < MAX_PAIRS || pairs.contains_key(pair) {
-                let results = pairs.entry(pair.clone()).or_default();
-                results.was_served |= has_succeeded;
-                results.failed_in.extend(is_lost.then_some(loss.from_ms));
-            } else {
+        for pair in request.context.iter().chain([&names]) {
+            if pairs.len() >= MAX_PAIRS && !pairs.contains_key(pair) {
                 is_cut = true;
+                continue;
+            }
+            let results = pairs.entry(pair.clone()).or_default();
+            if is_lost {
+                results.failed_in.insert(loss.from_ms);
+                results.first_failure_ms.get_or_insert(request.at_ms);
+                results.last_failure_ms = request.at_ms;
+            } else {
+                results.served_in.insert(loss.from_ms);
             }
         }
         if is_cut && is_lost {
@@ -51,13 +64,15 @@ impl ContextLog {
     }
 
     /// Returns each operation with a job that may have stayed in the lost Region, and the reason.
-    pub(super) fn doubts(&self) -> impl Iterator<Item = (&str, String)> {
-        self.0.iter().filter_map(|(operation, pairs)| {
-            // A pair that failed in only one loss may be the id of one record.
-            let unserved = pairs
+    /// `kinds` has the starts of the losses of each kind of steady fault.
+    pub(super) fn doubts(&self, kinds: &[BTreeSet<u64>]) -> Vec<(&str, String)> {
+        let doubts = self.0.iter().filter_map(|(operation, pairs)| {
+            // An operation that no survivor served at all is an unmet request.
+            let mut served = kinds
                 .iter()
-                .find(|(_, it)| !it.was_served && it.failed_in.len() > 1);
-            let reason = match unserved {
+                .filter(|kind| pairs.values().any(|it| !it.served_in.is_disjoint(kind)));
+            let stuck = served.find_map(|kind| pairs.iter().find(|(_, it)| it.is_stuck_in(kind)));
+            let reason = match stuck {
                 Some((pair, _)) => format!(
                     "No other Region served the application's {operation} with the encryption \
                      context {pair}; check that nothing depends on that"
@@ -69,6 +84,17 @@ impl ContextLog {
                 None => return None,
             };
             Some((operation.as_str(), reason))
-        })
+        });
+        doubts.collect()
+    }
+}
+
+impl PairResults {
+    fn is_stuck_in(&self, losses: &BTreeSet<u64>) -> bool {
+        let is_of_job = self.failed_in.union(&self.served_in).count() > 1
+            || self
+                .first_failure_ms
+                .is_some_and(|ms| ms + MIN_JOB_MS <= self.last_failure_ms);
+        is_of_job && !self.failed_in.is_disjoint(losses) && self.served_in.is_disjoint(losses)
     }
 }

@@ -45,6 +45,7 @@ pub(super) struct Read {
     pub(super) key: KeyArn,
     /// Its ciphertext's place in the ledger.
     pub(super) item: Option<usize>,
+    pub(super) fingerprint: Option<u64>,
     origin: Origin,
 }
 
@@ -57,6 +58,13 @@ impl DataHistory {
     /// Notes where a successful use of any program has made data, if it has.
     pub(super) fn add_origin(&mut self, used: &KeyUse, at_ms: u64) {
         let is_new = !used.is_presented && !used.request.operation.starts_with("Verify");
+        // Anybody with the public key can encrypt, so an unknown ciphertext need not be old.
+        let may_be_new = is_new
+            || used.ciphertext.is_some()
+                && used
+                    .algorithm
+                    .as_ref()
+                    .is_some_and(|it| it != "SYMMETRIC_DEFAULT");
         if let Some(fingerprint) = used
             .fingerprint
             .filter(|_| self.origins.len() < MAX_ENTRIES)
@@ -67,7 +75,7 @@ impl DataHistory {
                 .and_modify(|it| it.is_repeated |= is_new);
             known.or_insert(Origin {
                 key: is_new.then(|| used.key.clone()),
-                at_ms: if is_new { at_ms } else { 0 },
+                at_ms: if may_be_new { at_ms } else { 0 },
                 is_repeated: false,
             });
         }
@@ -95,9 +103,16 @@ impl DataHistory {
                 at_ms,
                 key: used.key.clone(),
                 item,
+                fingerprint: Some(fingerprint),
                 origin: origin.clone(),
             });
         }
+    }
+
+    /// Whether the use only verifies a signature that has just been made, as a self-test does.
+    pub(super) fn is_self_test(&self, used: &KeyUse, at_ms: u64) -> bool {
+        let origin = used.fingerprint.and_then(|it| self.origins.get(&it));
+        used.request.operation == "Verify" && origin.is_some_and(|it| !it.is_before(at_ms))
     }
 
     /// Forgets what has so far counted as the application's.

@@ -147,7 +147,7 @@ impl GatewayEvidence {
                 self.history
                     .add_origin(&used, setup_ms.unwrap_or(request.at_ms));
             }
-            if source == RequestSource::Other {
+            if source == RequestSource::Other || self.history.is_self_test(&used, request.at_ms) {
                 continue;
             }
             self.data.add(used.clone(), own_ms);

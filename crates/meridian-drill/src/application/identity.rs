@@ -142,20 +142,50 @@ impl ProfileRoles {
 
 /// Whether the application would ask the global STS endpoint, were it not given the cluster's.
 pub(super) fn selects_global_sts(plan: &ApplicationPlan, environment: &Environment) -> bool {
-    let in_command = variable_in_commands(plan, "AWS_STS_REGIONAL_ENDPOINTS=");
-    in_command.map_or_else(
-        || profiles::selects_global_sts(&selected_profile(plan), environment),
-        |it| it.eq_ignore_ascii_case("legacy"),
-    )
+    let commands = [
+        &plan.command,
+        &plan.probe_command,
+        &plan.restart,
+        &plan.failover,
+    ];
+    let mut values = values_in(commands, "AWS_STS_REGIONAL_ENDPOINTS=");
+    values.any(|it| it.eq_ignore_ascii_case("legacy"))
+        || profiles::selects_global_sts(&selected_profile(plan), environment)
 }
 
 fn selected_profile(plan: &ApplicationPlan) -> String {
-    variable_in_commands(plan, "AWS_PROFILE=").unwrap_or_else(profiles::selected)
+    let mut values = values_in([&plan.command, &plan.probe_command], "AWS_PROFILE=");
+    values.next().unwrap_or_else(profiles::selected)
 }
 
-/// Finds a value in a command such as `env AWS_PROFILE=orders ./service`.
-fn variable_in_commands(plan: &ApplicationPlan, start: &str) -> Option<String> {
-    let commands = plan.command.iter().chain(&plan.probe_command);
-    let mut words = commands.flat_map(|it| split(it).unwrap_or_default());
-    words.find_map(|it| it.strip_prefix(start).map(str::to_owned))
+/// Finds the values in commands such as `env AWS_PROFILE=orders ./service`, also inside `sh -c`.
+fn values_in<'a>(
+    commands: impl IntoIterator<Item = &'a Option<String>>,
+    start: &'a str,
+) -> impl Iterator<Item = String> {
+    let words = commands
+        .into_iter()
+        .flatten()
+        .flat_map(|it| split(it).unwrap_or_default());
+    let words = words.flat_map(|word| split(&word).unwrap_or_default());
+    words.filter_map(move |it| Some(it.strip_prefix(start)?.trim_end_matches(';').to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_variable_is_found_in_a_command_and_in_the_script_of_a_shell() {
+        for command in [
+            "env A=b ./run",
+            "sh -c 'A=b exec ./run'",
+            "sh -c 'export A=\"b\"; ./run'",
+        ] {
+            assert_eq!(
+                Vec::from_iter(values_in([&Some(command.to_owned())], "A=")),
+                ["b"]
+            );
+        }
+    }
 }

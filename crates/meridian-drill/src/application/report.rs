@@ -101,6 +101,9 @@ pub struct ApplicationReport {
     /// Why one of the user's profiles has the cluster's identity instead of its role.
     #[serde(skip)]
     pub(super) role_problem: Option<String>,
+    /// Whether a probe succeeded after the drill had stopped it for good.
+    #[serde(skip)]
+    pub(super) outlives_command: bool,
     #[serde(skip)]
     pub(super) has_no_probe: bool,
     #[serde(skip)]

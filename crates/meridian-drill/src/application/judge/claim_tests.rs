@@ -746,3 +746,137 @@ fn a_read_at_the_start_counts_only_with_a_check_that_needs_the_service() {
         assert!(claims[2].evidence.contains("start"), "{claims:#?}");
     }
 }
+
+#[test]
+fn a_job_with_other_names_or_without_a_timeout_leaves_the_writes_unchecked() {
+    let send = |run: &mut Simulation, at_ms, region, pair: &str| {
+        let result = if region == HOME {
+            unavailable()
+        } else {
+            RequestResult::Succeeded
+        };
+        let context = vec![pair.to_owned()];
+        run.evidence.add(RecordedRequest {
+            at_ms,
+            context,
+            ..request("Encrypt", region, result)
+        });
+    };
+    // Each entry is a fault, a time in it, a Region and a pair.
+    for (requests, expected) in [
+        (&[(0, 0, HOME, "id=1"), (0, 1, SPARE, "id=2")][..], Shown),
+        (
+            &[(0, 0, HOME, "id=1"), (0, 3_000, HOME, "id=2")],
+            NotChecked,
+        ),
+        (
+            &[
+                (0, 0, HOME, "job=a"),
+                (0, 1, SPARE, "job=a"),
+                (1, 0, HOME, "job=a"),
+            ],
+            NotChecked,
+        ),
+        (
+            &[
+                (0, 0, HOME, "job=a"),
+                (0, 3_000, HOME, "job=a"),
+                (0, 1, SPARE, "job=b"),
+            ],
+            NotChecked,
+        ),
+    ] {
+        let mut run = Simulation::run(correct());
+        for (fault, ms, region, pair) in requests {
+            let at_ms = run.faults[*fault].from_ms + ms;
+            send(&mut run, at_ms, *region, pair);
+        }
+        assert_eq!(
+            state(&run.judge(false, &[]), Claim::Writes),
+            expected,
+            "{requests:?}"
+        );
+    }
+}
+
+#[test]
+fn fresh_data_during_a_check_that_reads_nothing_shows_nothing() {
+    for operation in ["GenerateMac", "Decrypt"] {
+        let mut run = Simulation::run(Service {
+            check: UserCheck::Trivial,
+            reads: Habit::Never,
+            ..correct()
+        });
+        let during = run
+            .checks
+            .iter()
+            .flat_map(|it| [it.from_ms - 3_000, it.from_ms]);
+        for at_ms in Vec::from_iter([1_500].into_iter().chain(during)) {
+            // The MAC of one text, or a new ciphertext under the public key.
+            let data = if operation == "Decrypt" {
+                at_ms << 20
+            } else {
+                1 << 20
+            };
+            let region = if at_ms == 1_500 { HOME } else { SPARE };
+            let used = KeyUse {
+                algorithm: Some("RSAES_OAEP_SHA_256".into()),
+                ..key_use(region, operation, data)
+            };
+            run.evidence.history.add_origin(&used, at_ms);
+            run.evidence.history.add_use(&used, at_ms, None);
+        }
+        assert_eq!(
+            state(&run.judge(false, &[]), Claim::EarlierData),
+            NotChecked,
+            "{operation}"
+        );
+    }
+}
+
+#[test]
+fn only_the_verification_of_an_older_signature_needs_the_lost_key() {
+    for (delay_ms, expected) in [(10, Passed), (1_200, Failed)] {
+        let mut run = Simulation::run(Service {
+            check: UserCheck::Absent,
+            ..correct()
+        });
+        let known = run.evidence.data.items.len();
+        for (operation, at_ms) in [("Sign", 1_500), ("Verify", 1_500 + delay_ms)] {
+            let uses = vec![KeyUse {
+                ciphertext: None,
+                ..key_use(HOME, operation, 1 << 20)
+            }];
+            run.evidence.add(RecordedRequest {
+                at_ms,
+                uses,
+                ..request(operation, HOME, RequestResult::Succeeded)
+            });
+        }
+        (known..run.evidence.data.items.len()).for_each(|item| {
+            run.evidence.data.items[item].at_home = Some(Decryption::Succeeded(0));
+            run.make_unreadable(item);
+        });
+        assert_eq!(outcome(&run.judge(false, &[])), expected);
+    }
+}
+
+#[test]
+fn a_cache_may_be_filled_just_after_the_start() {
+    let mut run = Simulation::run(Service {
+        reads: Habit::OnlyAtHome,
+        check: UserCheck::Absent,
+        ..correct()
+    });
+    for at_ms in Vec::from_iter(run.restarts.iter().map(|it| it.to_ms + 50)) {
+        run.evidence.add(RecordedRequest {
+            at_ms,
+            ..request("Decrypt", SPARE, RequestResult::Succeeded)
+        });
+    }
+    let judgement = run.judge(false, &[]);
+    assert_eq!(
+        (outcome(&judgement), state(&judgement, Claim::EarlierData)),
+        (Passed, NotChecked)
+    );
+}

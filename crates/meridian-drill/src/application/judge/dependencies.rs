@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 use meridian_local::{call_fault::Outcome, fault::Fault, key_use::uses_key};
 use meridian_report::Verdict::{self, Failed, Inconclusive, Passed};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Judgement, RecordedRun, names};
 use crate::{
@@ -21,6 +21,7 @@ use crate::{
 };
 
 const MAX_NAMED_REQUESTS: usize = 10;
+const WARM_UP_MS: u64 = 3_000;
 
 impl Judgement {
     pub(super) fn judge_requests(&mut self, run: &RecordedRun<'_>, evidence: &GatewayEvidence) {
@@ -136,7 +137,7 @@ impl Judgement {
                 ),
             });
         }
-        for (operation, sentence) in evidence.contexts.doubts() {
+        for (operation, sentence) in evidence.contexts.doubts(&by_kind(run, &steady)) {
             let claim = if operation == "Decrypt" {
                 Claim::EarlierData
             } else {
@@ -258,16 +259,36 @@ fn is_needed_only_to_start(
     let served = steady
         .iter()
         .flat_map(|it| evidence.served_in(RequestSource::Application, it));
-    let mut same = served
-        .filter(|it| it.purpose() == purpose(&request.target))
-        .peekable();
-    run.plan.has_probe()
-        && same.peek().is_some()
-        && same.all(|it| {
-            restarts.iter().any(|start| {
-                (start.from_ms..=start.to_ms + evidence.max_delay_ms).contains(&it.at_ms)
-            })
-        })
+    let same = Vec::from_iter(served.filter(|it| it.purpose() == purpose(&request.target)));
+    let are_within = |slack_ms: u64| {
+        let is_at_start = |at_ms| {
+            restarts
+                .iter()
+                .any(|it| (it.from_ms..=it.to_ms + slack_ms).contains(&at_ms))
+        };
+        same.iter().all(|it| is_at_start(it.at_ms))
+    };
+    // A cache may be filled just after the first probe, but with fewer requests than a job sends.
+    let is_rare = same.iter().map(|it| it.count).sum::<u64>() <= restarts.len() as u64;
+    !same.is_empty()
+        && (run.plan.has_probe() && are_within(evidence.max_delay_ms)
+            || is_rare && are_within(WARM_UP_MS))
+}
+
+/// Groups the starts of the losses by their fault.
+fn by_kind(run: &RecordedRun<'_>, steady: &[RegionLoss]) -> Vec<BTreeSet<u64>> {
+    let mut kinds: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for loss in steady {
+        let active = run
+            .faults
+            .iter()
+            .rfind(|it| it.is_active_at(loss.from_ms.midpoint(loss.to_ms)));
+        kinds
+            .entry(active.map(|it| &it.what))
+            .or_default()
+            .insert(loss.from_ms);
+    }
+    kinds.into_values().collect()
 }
 
 /// Says so if the application did its work elsewhere, whatever its health checks have called, and

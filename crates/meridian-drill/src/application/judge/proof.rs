@@ -271,8 +271,7 @@ impl<'a> Proof<'a> {
     fn earlier_data(&self, evidence: &GatewayEvidence) -> Support {
         let keys = self.in_each_kind(|Period { loss, .. }| {
             let needed = evidence.history.keys_at_risk(loss);
-            let reads = evidence.history.reads_in(loss);
-            let reads = Vec::from_iter(reads.filter(|it| self.is_observed(evidence, it)));
+            let reads = self.observed_reads(evidence, loss);
             let mut read = evidence.keys_of(&reads, loss);
             let needs_start = !needed.is_subset(&read);
             read.extend(self.keys_read_at_start(evidence, loss));
@@ -306,16 +305,37 @@ impl<'a> Proof<'a> {
         ))
     }
 
-    /// Whether the read was for a successful check or probe.
-    fn is_observed(&self, evidence: &GatewayEvidence, read: &Read) -> bool {
+    /// Returns the reads for a successful check or probe.
+    fn observed_reads<'e>(
+        &self,
+        evidence: &'e GatewayEvidence,
+        loss: &'e RegionLoss,
+    ) -> Vec<&'e Read> {
         let samples = &self.application.samples;
-        let next = samples.partition_point(|it| it.to_ms + evidence.max_delay_ms < read.at_ms);
-        let is_for_probe = samples.get(next).is_some_and(|it| {
-            it.error.is_none() && is_between(evidence, read, it.from_ms, it.to_ms)
-        });
-        let mut checks = self.run.checks().filter(|it| it.error.is_none());
-        checks.any(|it| is_between(evidence, read, it.from_ms, it.to_ms))
-            || self.run.plan.has_probe() && !read.may_be_new() && is_for_probe
+        let is_for_probe = |read: &Read| {
+            let next = samples.partition_point(|it| it.to_ms + evidence.max_delay_ms < read.at_ms);
+            let probe = samples
+                .get(next)
+                .filter(|it| it.error.is_none() && self.run.plan.has_probe());
+            probe.is_some_and(|it| is_between(evidence, read, it.from_ms, it.to_ms))
+        };
+        let is_in_check = |read: &Read| {
+            let mut checks = self.run.checks().filter(|it| it.error.is_none());
+            checks.any(|it| is_between(evidence, read, it.from_ms, it.to_ms))
+        };
+        // Probes and jobs go on during a check, and what they make again and again is not its data.
+        let routine = evidence
+            .history
+            .reads_in(loss)
+            .filter(|it| it.may_be_new() && !is_in_check(it));
+        let routine = BTreeSet::from_iter(routine.filter_map(|it| it.fingerprint));
+        let is_routine = |read: &Read| {
+            read.may_be_new() && read.fingerprint.is_some_and(|it| routine.contains(&it))
+        };
+        let reads = evidence.history.reads_in(loss);
+        reads
+            .filter(|it| is_in_check(it) && !is_routine(it) || is_for_probe(it) && !it.may_be_new())
+            .collect()
     }
 
     /// A program such as Vault reads its key only when it starts. That counts if a check follows.
@@ -361,6 +381,11 @@ impl<'a> Proof<'a> {
                 format!("It was not restarted during the fault; {advice}")
             })
         })?;
+        if self.application.outlives_command && plan.restart.is_none() {
+            return Err(
+                "Its probe also succeeds while its command is stopped; use --restart".to_owned(),
+            );
+        }
         self.check_sts()?;
         let longest = time(times.into_iter().max().unwrap_or(0));
         Ok(match plan.restart {
