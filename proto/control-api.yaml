@@ -189,17 +189,25 @@ paths:
       responses:
         "200":
           description: It is saved.
-          content: { application/json: { schema: { type: object, properties: { saved: { type: boolean } } } } }
+          content:
+            application/json:
+              schema:
+                type: object
+                properties: { saved: { type: boolean }, warnings: { type: array, items: { type: string } } }
         default: { $ref: "#/components/responses/Error" }
   /v1/reset:
     post:
       operationId: reset
       summary: Return to the snapshot, discarding later keys, faults, time and requests
-      description: "`meridian local reset`. Without a snapshot, this fails with 409."
+      description: "`meridian local reset`. Without a snapshot, this fails with 409. `local emulate` takes one at its start."
       responses:
         "200":
           description: Every node serves.
-          content: { application/json: { schema: { type: object, properties: { reset: { type: boolean } } } } }
+          content:
+            application/json:
+              schema:
+                type: object
+                properties: { reset: { type: boolean }, warnings: { type: array, items: { type: string } } }
         default: { $ref: "#/components/responses/Error" }
   /v1/openapi.yaml:
     get:

@@ -134,10 +134,10 @@ def test_no_variable_opens_it_to_other_machines_and_a_stop_ends_the_hook(contain
 
 
 def test_a_seed_that_cannot_be_honoured_ends_the_start(container, tmp_path):
-    (tmp_path / "seed.yaml").write_text(SEED.replace(KEY_ID, "my-key"))
+    (tmp_path / "seed.yaml").write_text(SEED.replace("5a", "5"))
     with container.run(SEED_PATH=tmp_path / "seed.yaml") as process:
         assert process.wait(60) != 0
-    assert "UUID" in container.log() and "started" not in container.log() and "Ready" not in container.log()
+    assert "BackingKeys" in container.log() and "started" not in container.log() and "Ready" not in container.log()
 
 
 @pytest.mark.full

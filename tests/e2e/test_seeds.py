@@ -6,6 +6,8 @@ import json
 import uuid
 
 import pytest
+from botocore.credentials import Credentials
+from botocore.exceptions import ClientError
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
@@ -127,3 +129,26 @@ def test_a_deployment_limits_the_tag_like_any_other(tmp_path):
     with Production(tmp_path, {HOME: 1}, scheduled_backups=False) as site:
         refusal = clients.refused(lambda: site.kms(HOME).create_key(Tags=material("A" * 260)), "ValidationException")
         assert "less than or equal to 256" in str(refusal)
+
+
+def test_a_deployment_has_none_of_the_emulators_habits(tmp_path):
+    with Production(tmp_path, {HOME: 1}, scheduled_backups=False) as site:
+        kms = site.kms(HOME)
+        key = kms.create_key(Tags=[{"TagKey": "_custom_id_", "TagValue": "orders"}])["KeyMetadata"]["KeyId"]
+        clients.refused(lambda: kms.describe_key(KeyId="orders"), "NotFoundException")
+        clients.refused(lambda: kms.describe_key(KeyId=key.upper()), "NotFoundException")
+
+        def changed(change):
+            client = site.kms(HOME)
+            client.meta.events.register("before-sign", change)
+            try:
+                with pytest.raises(ClientError) as refusal:
+                    client.describe_key(KeyId=key)
+            finally:
+                client.meta.events.unregister("before-sign", change)
+            return refusal.value.response["ResponseMetadata"]["HTTPStatusCode"]
+
+        assert changed(lambda request, **_: setattr(request, "url", request.url + "kms")) == 404
+        for key_id in ("dummy", "test", "000000000000", "meridian-data-check"):
+            signing = {"request_credentials": Credentials(key_id, "test")}
+            assert changed(lambda request, it=signing, **_: request.context.update(signing=it)) == 400

@@ -198,6 +198,7 @@ impl Options {
         let state = args.state.iter().map(|path| state_directory(path));
         let seed = args.seed.as_deref().map(Seed::read).transpose();
         let seed = seed.map_err(|error| Error::Options(kms_os::error::explain(&error)))?;
+        seed.iter().for_each(Seed::warn);
         let region = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
         let mut options = Self {
             reset: words("--reset", &args.reset).transpose()?,

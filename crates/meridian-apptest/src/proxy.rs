@@ -207,7 +207,7 @@ impl Shared {
         let body = body.map_err(io::Error::other)?.to_bytes();
         let placeholders = self.placeholders.get().ok_or(io::ErrorKind::NotConnected)?;
         if placeholders.leniency != Leniency::Signed
-            && let Err(error) = check_drop_in(&head, &body)
+            && let Err(error) = check_drop_in(&head, &body, false)
         {
             return Ok(meridian_services::error_response(&head, error).map(full));
         }

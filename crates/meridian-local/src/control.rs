@@ -20,6 +20,7 @@ use crate::{
 /// Far above any request or reply of a local cluster.
 const LINE_BYTES: u64 = 16 << 20;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Binds the socket of a supervisor that holds the directory's lock, so that what is there is a
 /// leftover.
@@ -84,7 +85,11 @@ pub async fn request(dir: &DataDir, request: &Request) -> Result<Reply, Error> {
         .await
         // No socket, or one that a killed supervisor left behind: nobody listens either way.
         .map_err(|_| ClusterError::NotRunning(dir.root().to_owned()))?;
-    match tokio::time::timeout(REPLY_TIMEOUT, exchange(stream, request)).await {
+    let limit = match request {
+        Request::SaveEmulation | Request::ResetEmulation => SNAPSHOT_TIMEOUT,
+        _ => REPLY_TIMEOUT,
+    };
+    match tokio::time::timeout(limit, exchange(stream, request)).await {
         Ok(Ok(Reply::Refused { message })) => Err(ClusterError::SupervisorRefused(message).into()),
         Ok(Ok(reply)) => Ok(reply),
         Ok(Err(source)) => Err(io_error("talk over", &path)(source)),

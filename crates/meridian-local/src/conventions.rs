@@ -1,9 +1,14 @@
 //! The conventions of the LocalStack and local-kms containers, which `local emulate` follows.
 
+mod catalog;
 mod hooks;
+pub(crate) mod key_ids;
+mod plan;
 mod status;
+mod summary;
 mod variables;
 
-pub(crate) use hooks::{HookRunner, HookStage, find_hooks};
+pub(crate) use hooks::{Hook, HookRunner, HookStage, find_hooks, find_old_hooks};
+pub(crate) use plan::{EmulationPlan, INIT_DIR};
 pub(crate) use status::{EmulatorStatus, plain_response};
-pub(crate) use variables::EmulationPlan;
+pub(crate) use summary::describe_ports;

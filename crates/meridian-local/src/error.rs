@@ -116,6 +116,11 @@ pub enum SpecError {
          `local emulate`, in MERIDIAN_REGIONS"
     )]
     HomeStopped(String),
+    /// The same for any other reason, in `local emulate`.
+    #[error(
+        "`{0}` could not be added ({1}); name it in MERIDIAN_REGIONS, so that it starts at once"
+    )]
+    NotAdded(Region, String),
     /// Requests would be forwarded in a loop.
     #[error("--services names Meridian's own port {0}; move the emulator, or use --emulator")]
     EmulatorOnGateway(u16),
@@ -215,6 +220,12 @@ pub enum ClusterError {
         .0.display()
     )]
     NotACluster(PathBuf),
+    /// The directory of `MERIDIAN_PERSIST` has files, but no cluster.
+    #[error(
+        "`{}` has files, but no cluster.json: restore that file, or choose another MERIDIAN_PERSIST",
+        .0.display()
+    )]
+    NotPersistent(PathBuf),
     /// A new cluster was to be made where one is.
     #[error("`{}` already holds a cluster: choose another --data-dir", .0.display())]
     HoldsCluster(PathBuf),

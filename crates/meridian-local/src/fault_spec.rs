@@ -14,6 +14,8 @@ use crate::{
     layout::{Cluster, DataDir},
     links::{BitRate, Latency, LinkFault, Share, Way},
     node_fault::{NodeFault, Skew},
+    regions::add_if_missing,
+    snapshot::lock_layout,
     target::Side,
 };
 
@@ -157,7 +159,10 @@ pub(crate) enum ResolveError {
 impl FaultSpec {
     /// Finds the nodes that the targets mean in the running cluster.
     pub(crate) async fn resolve(&self, dir: &DataDir) -> Result<Fault, ResolveError> {
-        let nodes = async |side| faults::nodes(dir, &Cluster::open(dir)?, side).await;
+        let nodes = async |side: &Side| {
+            add_regions(dir, side.0.iter().map(|it| &it.region)).await?;
+            faults::nodes(dir, &Cluster::open(dir)?, side).await
+        };
         let process = |action, nodes| Fault::Process { action, nodes };
         let node = |fault, nodes| Fault::Node { fault, nodes };
         let call = |fault: Result<CallFault, String>| {
@@ -225,10 +230,25 @@ impl FaultSpec {
 impl LinkArgs {
     async fn resolve(&self, dir: &DataDir, fault: LinkFault) -> Result<Fault, Error> {
         fault.check().map_err(RequestError::from)?;
+        add_regions(
+            dir,
+            self.from.0.iter().chain(&self.to.0).map(|it| &it.region),
+        )
+        .await?;
         Ok(Fault::Link {
             fault,
             sides: faults::resolve(dir, &self.from, &self.to).await?,
             way: if self.one_way { Way::OneWay } else { Way::Both },
         })
     }
+}
+
+/// An emulator seems to have all Regions, so a fault must not depend on which have been used.
+async fn add_regions(dir: &DataDir, regions: impl Iterator<Item = &Region>) -> Result<(), Error> {
+    let cluster = Cluster::open(dir)?;
+    for region in regions.filter(|it| cluster.serving.emulates && cluster.region(it).is_none()) {
+        let _lock = lock_layout(dir).await?;
+        add_if_missing(dir, region).await?;
+    }
+    Ok(())
 }

@@ -7,6 +7,7 @@
 //! first signs the requests that have placeholder credentials.
 
 mod drop_in;
+mod emulation;
 mod identity;
 mod kms_call;
 mod on_demand;
@@ -55,6 +56,7 @@ use crate::{
     recording::Recorder,
     seen_calls::SeenCalls,
 };
+pub(crate) use emulation::Emulation;
 use identity::IdentityRoute;
 use on_demand::OnDemand;
 use pool::RegionPool;
@@ -83,6 +85,11 @@ pub struct Gateway {
     pub(crate) status: OnceLock<Arc<EmulatorStatus>>,
     /// Held while `--drop-in` restarts the nodes, so that clients wait instead of failing.
     restarting: Arc<tokio::sync::RwLock<()>>,
+    /// Shared by the requests that are at a node. A snapshot of `local emulate` waits for them, and
+    /// holds up all others.
+    traffic: Arc<tokio::sync::RwLock<()>>,
+    /// Present in `local emulate`.
+    pub(crate) emulation: OnceLock<Emulation>,
 }
 
 /// The data Regions by name.
@@ -100,10 +107,11 @@ pub struct Door {
 impl Gateway {
     /// A gateway to the data Regions of `cluster`.
     pub fn new(cluster: &Cluster, health: &Arc<HealthTable>, tls: Option<GatewayTls>) -> Arc<Self> {
+        let traffic = Arc::default();
         let pool = |region: &RegionPlan| {
             (
                 region.name.clone(),
-                Arc::new(RegionPool::new(region, health)),
+                Arc::new(RegionPool::new(region, health, &traffic)),
             )
         };
         let identity = IdentityRoute::new(cluster.data_regions().map(|region| region.name.clone()));
@@ -125,6 +133,8 @@ impl Gateway {
             names: cluster.serving.names.clone(),
             status: OnceLock::new(),
             restarting: Arc::default(),
+            traffic,
+            emulation: OnceLock::new(),
         })
     }
 
@@ -137,7 +147,7 @@ impl Gateway {
     pub fn set(&self, region: &RegionPlan) {
         if region.role == Role::Data {
             // A new pool, which has no idle connections to nodes that are gone.
-            let pool = Arc::new(RegionPool::new(region, &self.health));
+            let pool = Arc::new(RegionPool::new(region, &self.health, &self.traffic));
             self.change(|pools| drop(pools.insert(region.name.clone(), pool)));
             self.identity.know(&region.name);
         }
@@ -232,6 +242,7 @@ impl Gateway {
         client: Client,
         fixed: Option<Region>,
     ) -> Result<Response<Either<Body, meridian_services::Body>>, Disconnected> {
+        drop(self.traffic.read().await);
         let (destination, request) = Destination::of(request).await;
         let (head, body) = request.into_parts();
         // A Region's own port passes these on to a node, under whatever name a monitor knows it.
@@ -296,6 +307,10 @@ impl Gateway {
         if let Some(refusal) = strangers::refusal(client, &request) {
             return Ok(refuse(&refusal));
         }
+        let request = match self.prepare_emulated(request, destination, fixed.is_some()) {
+            Ok(request) => request,
+            Err(refusal) => return Ok(refuse(&refusal)),
+        };
         let request = match drop_in::admit(request, destination, client, self.services.get()) {
             Ok(request) => request,
             Err(refusal) => return Ok(refusal.map(|body| Either::Right(body.into()))),

@@ -258,6 +258,7 @@ pub fn wipe(dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
         dir.aws(),
         dir.services(),
         dir.snapshot(),
+        dir.ready_snapshot(),
         dir.unfinished_snapshot(),
     ]);
     for tree in trees.chain(unfinished(dir)).filter(|tree| tree.exists()) {
@@ -270,6 +271,9 @@ pub fn wipe(dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
         dir.drop_in_seed_hash(),
         dir.console_file(),
         dir.control_file(),
+        dir.key_order(),
+        dir.unfinished_reset(),
+        dir.persistence_marker(),
         socket,
     ] {
         // Not every cluster has each of them: only one in the background has a log.

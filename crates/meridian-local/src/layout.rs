@@ -65,6 +65,9 @@ pub struct Serving {
     /// Whether every access key that it has ever issued has [`kms_types::LOCAL_KEY_MARK`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub marks_access_keys: bool,
+    /// Whether `local emulate` runs it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub emulates: bool,
     /// `--drop-in-remote`. It is not stored, so that no later start opens the cluster unasked.
     #[serde(skip)]
     pub trusts_remote: bool,
@@ -436,6 +439,26 @@ impl DataDir {
         self.0.join("snapshot.partial")
     }
 
+    /// The copy from the end of the hooks, if an emulator's own reset returns to an earlier one.
+    pub fn ready_snapshot(&self) -> PathBuf {
+        self.0.join("snapshot.ready")
+    }
+
+    /// Names the snapshot to which a persistent cluster is being reset.
+    pub fn unfinished_reset(&self) -> PathBuf {
+        self.0.join("reset.partial")
+    }
+
+    /// Exists if `MERIDIAN_PERSIST` has created the cluster.
+    pub fn persistence_marker(&self) -> PathBuf {
+        self.0.join("persistent")
+    }
+
+    /// The ARNs of the keys of `local emulate`, in the order of their creation.
+    pub fn key_order(&self) -> PathBuf {
+        self.0.join("key-order")
+    }
+
     /// The log of a supervisor in the background.
     pub fn supervisor_log(&self) -> PathBuf {
         self.0.join("supervisor.log")
@@ -450,7 +473,8 @@ impl DataDir {
     /// 100 bytes, and `TMPDIR` may be long, or another one in the shell that calls next.
     pub fn socket(&self, deployment: &DeploymentId) -> PathBuf {
         let near = self.0.join("supervisor.sock");
-        if near.as_os_str().len() <= 100 {
+        // A container's volume may be on a file system that has no sockets.
+        if near.as_os_str().len() <= 100 && !self.persistence_marker().exists() {
             near
         } else {
             Path::new("/tmp").join(format!("meridian-{deployment}.sock"))

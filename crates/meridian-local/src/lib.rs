@@ -43,6 +43,7 @@ pub mod node_config;
 pub mod node_fault;
 pub mod node_key;
 pub mod operator;
+mod persistence;
 pub mod ports;
 pub mod probe;
 pub mod process;

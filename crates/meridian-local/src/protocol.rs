@@ -69,6 +69,10 @@ pub enum Request {
     MarkSnapshot,
     /// What the supervisor has seen since then.
     SinceSnapshot,
+    /// Takes the snapshot of `local emulate`, which includes the state of its emulator.
+    SaveEmulation,
+    /// Returns to that.
+    ResetEmulation,
     /// Empties the emulator.
     ResetEmulator,
     /// Makes AWS services forget the data keys that they have cached.
@@ -137,6 +141,11 @@ pub enum Reply {
     },
     /// It is done.
     Done,
+    /// It is done, except for this.
+    Warned {
+        /// What is missing.
+        message: String,
+    },
     /// It is not done.
     Refused {
         /// Why.

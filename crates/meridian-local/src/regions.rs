@@ -22,7 +22,7 @@ use std::{
 
 use crate::{
     clock, control,
-    error::{Error, RegionError, RequestError, io_error},
+    error::{Error, RegionError, RequestError, SpecError, io_error},
     generate::{self, Places},
     identities,
     layout::{Cluster, DataDir, RegionPlan},
@@ -332,10 +332,11 @@ pub async fn ended(dir: &DataDir, nodes: &[NodeKey]) -> Result<(), Error> {
 
 /// Adds a data Region of one node, unless the cluster has it.
 pub(crate) async fn add_if_missing(dir: &DataDir, region: &Region) -> Result<(), Error> {
-    if Cluster::open(dir)?.region(region).is_some() {
+    let cluster = Cluster::open(dir)?;
+    if cluster.region(region).is_some() {
         return Ok(());
     } else if let Some(home) = identities::stopped_home(dir).await? {
-        return Err(crate::error::SpecError::HomeStopped(home).into());
+        return Err(SpecError::HomeStopped(home).into());
     }
     let newcomer = Newcomer {
         region: region.clone(),
@@ -343,5 +344,10 @@ pub(crate) async fn add_if_missing(dir: &DataDir, region: &Region) -> Result<(),
         places: Places::free(Role::Data, 1, &mut OsEntropy)?,
         wait: Duration::from_secs(60),
     };
-    let_in(dir, newcomer).await.map(drop)
+    match let_in(dir, newcomer).await {
+        Err(error) if cluster.serving.emulates => {
+            Err(SpecError::NotAdded(region.clone(), error.explain()).into())
+        }
+        result => result.map(drop),
+    }
 }

@@ -217,6 +217,10 @@ impl Running {
         self.tasks.spawn(self.gateway.clone().serve(door));
     }
 
+    pub(crate) fn gateway(&self) -> Arc<Gateway> {
+        self.gateway.clone()
+    }
+
     /// Asks the supervisor.
     pub async fn ask(&self, request: Request) -> Result<Reply, Error> {
         match control::ask(&self.events, request).await {

@@ -1,6 +1,7 @@
 //! Keys that a cluster is to begin with, from a file: with the ids, aliases and materials that
 //! recorded fixtures name.
 
+mod ignored;
 mod local_kms;
 mod yaml;
 
@@ -9,16 +10,23 @@ use kms_client::KmsClient;
 use kms_os::{
     error::damaged,
     file::{private_dir, read_text_file, replace_private},
+    table::escape_text,
 };
 use kms_types::{EncryptionAlgorithm, KeySpec, Region};
 pub use meridian_services::fixing_tags::ID_TAG;
 use meridian_services::fixing_tags::MATERIAL_TAG;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, io, path::Path, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use crate::{
     client::client_as,
+    conventions::key_ids::fixed_id,
     credentials::ACCESS_KEY_ID,
     error::{Error, SeedError, io_error},
     layout::{Cluster, DataDir},
@@ -39,6 +47,8 @@ pub struct Seed {
     pub keys: Vec<SeedKey>,
     #[serde(skip)]
     is_local_kms: bool,
+    #[serde(skip)]
+    warnings: Vec<String>,
 }
 
 /// One key.
@@ -79,18 +89,49 @@ pub struct SeedKey {
 impl Seed {
     /// Reads a file in TOML, or in the YAML of local-kms.
     pub fn read(path: &Path) -> Result<Self, Error> {
+        Self::read_as(path, false)
+    }
+
+    /// Like [`Self::read`], but accepts what local-kms does, such as a word as a key's id.
+    pub(crate) fn read_for_emulator(path: &Path) -> Result<Self, Error> {
+        let mut seed = Self::read_as(path, true)?;
+        for id in seed.keys.iter_mut().filter_map(|it| it.id.as_mut()) {
+            *id = fixed_id(id).to_string();
+        }
+        Ok(seed)
+    }
+
+    fn read_as(path: &Path, is_lenient: bool) -> Result<Self, Error> {
         let text = read_text_file(path).map_err(io_error("read", path))?;
         // TOML comes first, because such a file may have any name.
         let seed = match kms_config::parse_toml(&text) {
             Err(_) if local_kms::is_yaml(path, &text) => {
-                local_kms::parse(&text).map_err(|it| it.to_string())
+                local_kms::parse(&text, is_lenient).map_err(|it| it.to_string())
             }
             toml => toml.map_err(|it| it.to_string()),
         };
-        seed.map_err(|text| {
-            let path = path.to_owned();
-            SeedError::File { path, text }.into()
-        })
+        let odd_space = ignored::odd_space(&text);
+        let mut seed: Self = seed.map_err(|reason| SeedError::File {
+            path: path.to_owned(),
+            text: Vec::from_iter([reason].into_iter().chain(odd_space.clone())).join("; "),
+        })?;
+        if seed.keys.is_empty() {
+            seed.warnings.push("the file has no keys".to_owned());
+        }
+        if !seed.warnings.is_empty() {
+            seed.warnings.extend(odd_space);
+        }
+        for warning in &mut seed.warnings {
+            *warning = format!("`{}`: {warning}", escape_text(&path.to_string_lossy()));
+        }
+        Ok(seed)
+    }
+
+    /// Prints what the file has that will not take effect.
+    pub fn warn(&self) {
+        for warning in &self.warnings {
+            kms_os::say_err!("meridian: warning: {warning}");
+        }
     }
 
     /// Puts the keys of a local-kms seed, which cannot name a Region, into the program's own.
@@ -161,10 +202,18 @@ impl SeedKey {
         };
         let id = metadata.pointer("/KeyMetadata/KeyId");
         let id = id.and_then(Value::as_str).unwrap_or_default();
+        let state = metadata.pointer("/KeyMetadata/KeyState");
+        let state = state.and_then(Value::as_str).unwrap_or_default();
+        // The record comes last, so without it an earlier start was cut short before the import.
+        let is_new = is_new || state == "PendingImport" && !record_path(dir, &region, id).exists();
         if is_new {
             self.complete(&kms, id).await.map_err(failed)?;
         }
         self.compare_with_record(dir, &region, id, is_new)?;
+        if state.ends_with("Deletion") {
+            kms_os::say_err!("meridian: key {id} of the seed file is pending deletion; {REMEDY}");
+            return Ok(());
+        }
         for replica in &self.replicas {
             let request = self.replica_request(id, replica);
             allow_existing(kms.call("ReplicateKey", request).await).map_err(failed)?;
@@ -229,7 +278,7 @@ impl SeedKey {
         id: &str,
         is_new: bool,
     ) -> Result<(), Error> {
-        let path = dir.aws().join(format!("seed-{region}-{id}.json"));
+        let path = record_path(dir, region, id);
         let digests = self.digests();
         match kms_os::file::read(&path) {
             _ if is_new => {}
@@ -330,6 +379,10 @@ impl SeedKey {
     }
 }
 
+fn record_path(dir: &DataDir, region: &Region, id: &str) -> PathBuf {
+    dir.aws().join(format!("seed-{region}-{id}.json"))
+}
+
 type Called = Result<Value, kms_client::CallFailure>;
 
 fn allow_existing(called: Called) -> Result<(), kms_client::CallFailure> {
@@ -355,7 +408,10 @@ async fn enabled(kms: &KmsClient, id: &str) -> Result<(), kms_client::CallFailur
             // Not found until the Region has the key's record.
             let known = kms.call("DescribeKey", json!({ "KeyId": id })).await;
             if known.is_ok_and(|known| {
-                known.pointer("/KeyMetadata/Enabled") == Some(&Value::Bool(true))
+                // Since an earlier start, the user may have disabled it.
+                known
+                    .pointer("/KeyMetadata/KeyState")
+                    .is_some_and(|it| it != "Creating")
             }) {
                 return;
             }

@@ -5,8 +5,7 @@
 
 mod changes;
 
-use kms_os::file::{private_dir, rename};
-use kms_types::Region;
+use kms_os::file::{self, private_dir, rename};
 use meridian_runner::mirror::mirror_except;
 use std::{
     fs::{self, File, TryLockError},
@@ -14,12 +13,13 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::time::sleep;
+use walkdir::WalkDir;
 
 use crate::{
     control,
     error::{Error, SnapshotError, io_error},
     faults, identities,
-    layout::{Cluster, DataDir},
+    layout::{Came, Cluster, DataDir},
     node_fault::NodeFault,
     node_key::NodeKey,
     protocol::{Action, AwaitedState, Request},
@@ -34,8 +34,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Replaces the snapshot with the cluster's present data.
 pub async fn save(dir: &DataDir) -> Result<(), Error> {
+    save_as(dir, &dir.snapshot()).await
+}
+
+/// Like [`save`], for a cluster that has more than one snapshot.
+pub(crate) async fn save_as(dir: &DataDir, snapshot: &Path) -> Result<(), Error> {
     let _lock = lock_layout(dir).await?;
-    save_locked(dir).await
+    save_locked(dir, snapshot).await
 }
 
 /// Returns whether the cluster has a snapshot.
@@ -46,7 +51,7 @@ pub fn exists(dir: &DataDir) -> bool {
 /// Returns the cluster to its snapshot, without faults and with an empty list of calls.
 pub async fn reset(dir: &DataDir) -> Result<(), Error> {
     let _lock = lock_layout(dir).await?;
-    reset_locked(dir).await?;
+    reset_locked(dir, &dir.snapshot()).await?;
     if Cluster::open(dir)?.serving.emulator.drop_in {
         control::request(dir, &Request::ResetEmulator).await?;
     }
@@ -54,19 +59,56 @@ pub async fn reset(dir: &DataDir) -> Result<(), Error> {
 }
 
 /// Like [`reset`], for a caller that resets the emulator itself.
-pub async fn reset_without_emulator(dir: &DataDir) -> Result<(), Error> {
+pub(crate) async fn reset_without_emulator(dir: &DataDir, snapshot: &Path) -> Result<(), Error> {
     let _lock = lock_layout(dir).await?;
-    reset_locked(dir).await
+    reset_locked(dir, snapshot).await
 }
 
-async fn reset_locked(dir: &DataDir) -> Result<(), Error> {
-    let saved_dir = DataDir::new(&dir.snapshot())?;
-    let saved = Cluster::load(&saved_dir)?.ok_or(SnapshotError::Missing)?;
-    let cluster = Cluster::open(dir)?;
-    if let Some(changed) = saved
+/// Completes a reset that was cut short. Its half-copied nodes might have lost any key.
+pub(crate) fn finish_reset(dir: &DataDir) -> Result<(), Error> {
+    let marker = dir.unfinished_reset();
+    if !marker.exists() {
+        return Ok(());
+    }
+    let name = file::read_to_string(&marker).map_err(io_error("read", &marker))?;
+    let saved_dir = DataDir::new(&dir.root().join(name.as_str()))?;
+    let saved = Cluster::open(&saved_dir)?;
+    let mut cluster = Cluster::open(dir)?;
+    for region in cluster
         .regions
         .iter()
-        .find(|it| cluster.region(&it.name) != Some(it))
+        .filter(|it| !saved.regions.contains(it))
+    {
+        remove(&dir.region(&region.name))?;
+    }
+    copy_regions(&saved, &saved_dir, dir)?;
+    cluster.regions = saved.regions;
+    cluster.save(dir)?;
+    end_reset(dir)
+}
+
+fn end_reset(dir: &DataDir) -> Result<(), Error> {
+    let marker = dir.unfinished_reset();
+    match marker.exists() {
+        true => file::remove(&marker).map_err(io_error("remove", &marker)),
+        false => Ok(()),
+    }
+}
+
+async fn reset_locked(dir: &DataDir, snapshot: &Path) -> Result<(), Error> {
+    let saved_dir = DataDir::new(snapshot)?;
+    let saved = Cluster::load(&saved_dir)?.ok_or(SnapshotError::Missing)?;
+    let cluster = Cluster::open(dir)?;
+    // A reset to an emulator's other snapshot has replaced the Regions that its hooks added.
+    let revived = Vec::from_iter(
+        saved
+            .regions
+            .iter()
+            .filter(|it| !cluster.regions.contains(it)),
+    );
+    if let Some(changed) = revived
+        .iter()
+        .find(|it| !cluster.serving.emulates || it.came != Came::Invited)
     {
         return Err(SnapshotError::RegionChanged(changed.name.clone()).into());
     }
@@ -76,26 +118,35 @@ async fn reset_locked(dir: &DataDir) -> Result<(), Error> {
         fs::metadata(&copy).map_err(io_error("read", &copy))?;
     }
     let evidence = changes::Evidence::collect(dir, &saved_dir, &cluster).await;
-    if !evidence.needs_restart() {
+    if revived.is_empty() && !evidence.needs_restart() {
         return clear_gateway(dir, &cluster).await;
     }
     faults::mend(dir, None).await?;
     kill_nodes(dir).await?;
-    let names = cluster.regions.iter().map(|region| &region.name);
-    let added: Vec<&Region> = names.filter(|name| saved.region(name).is_none()).collect();
-    for name in &added {
-        control::request(
-            dir,
-            &Request::DropRegion {
-                region: (*name).clone(),
-            },
-        )
-        .await?;
+    if dir.persistence_marker().exists() {
+        let name = snapshot.file_name().unwrap_or_default();
+        file::replace_private(&dir.unfinished_reset(), name.as_encoded_bytes())?;
     }
-    added
+    let dropped = cluster
+        .regions
         .iter()
-        .try_for_each(|name| remove(&dir.region(name)))?;
+        .filter(|it| !saved.regions.contains(it));
+    let dropped = Vec::from_iter(dropped.map(|it| &it.name));
+    for name in &dropped {
+        let region = (*name).clone();
+        control::request(dir, &Request::DropRegion { region }).await?;
+        remove(&dir.region(name))?;
+    }
     copy_regions(&saved, &saved_dir, dir)?;
+    for plan in revived.into_iter().cloned() {
+        control::request(dir, &Request::SetRegion { plan }).await?;
+    }
+    end_reset(dir)?;
+    let added = Vec::from_iter(
+        dropped
+            .into_iter()
+            .filter(|name| saved.region(name).is_none()),
+    );
     control::notify(dir, &Request::MarkSnapshot).await?;
     clear_gateway(dir, &cluster).await?;
     faults::start_all(dir, TIMEOUT).await?;
@@ -106,7 +157,7 @@ async fn reset_locked(dir: &DataDir) -> Result<(), Error> {
         for name in added {
             regions::add_if_missing(dir, name).await?;
         }
-        save_locked(dir).await?;
+        save_locked(dir, snapshot).await?;
     }
     Ok(())
 }
@@ -146,7 +197,7 @@ pub(crate) async fn lock_layout(dir: &DataDir) -> Result<File, Error> {
     }
 }
 
-async fn save_locked(dir: &DataDir) -> Result<(), Error> {
+async fn save_locked(dir: &DataDir, snapshot: &Path) -> Result<(), Error> {
     let report = control::report(dir).await?;
     // A node may not have noticed such a disk yet, but cannot start on it.
     let mut nodes = report.nodes();
@@ -159,14 +210,14 @@ async fn save_locked(dir: &DataDir) -> Result<(), Error> {
     identities::await_replication(dir, REPLICATION_WAIT).await?;
     // Every change that the nodes have acknowledged is on the disk.
     kill_nodes(dir).await?;
-    let copied = replace_snapshot(dir);
+    let copied = replace_snapshot(dir, snapshot);
     if copied.is_ok() {
         control::notify(dir, &Request::MarkSnapshot).await?;
     }
     faults::start_all(dir, TIMEOUT).await.and(copied)
 }
 
-fn replace_snapshot(dir: &DataDir) -> Result<(), Error> {
+fn replace_snapshot(dir: &DataDir, snapshot: &Path) -> Result<(), Error> {
     let cluster = Cluster::open(dir)?;
     let next = DataDir::new(&dir.unfinished_snapshot())?;
     remove(next.root())?;
@@ -174,9 +225,9 @@ fn replace_snapshot(dir: &DataDir) -> Result<(), Error> {
     copy_regions(&cluster, dir, &next)?;
     cluster.save(&next)?;
     // First, so that a partly removed snapshot is not taken for a whole one.
-    let _ = fs::remove_file(DataDir::new(&dir.snapshot())?.cluster_file());
-    remove(&dir.snapshot())?;
-    rename(next.root(), &dir.snapshot()).map_err(io_error("write", &dir.snapshot()))
+    let _ = fs::remove_file(DataDir::new(snapshot)?.cluster_file());
+    remove(snapshot)?;
+    rename(next.root(), snapshot).map_err(io_error("write", snapshot))
 }
 
 fn copy_regions(cluster: &Cluster, from: &DataDir, to: &DataDir) -> Result<(), Error> {
@@ -195,10 +246,20 @@ fn copy_regions(cluster: &Cluster, from: &DataDir, to: &DataDir) -> Result<(), E
             &skipped,
         )?;
     }
+    // Until they are on the disk, these copies cannot stand in for the only ones.
+    if [from, to].iter().any(|it| it.persistence_marker().exists()) {
+        let copies = cluster
+            .regions
+            .iter()
+            .flat_map(|it| WalkDir::new(to.region(&it.name)));
+        for entry in copies.flatten().filter(|it| !it.path_is_symlink()) {
+            file::sync(entry.path()).map_err(io_error("write", entry.path()))?;
+        }
+    }
     Ok(())
 }
 
-fn remove(tree: &Path) -> Result<(), Error> {
+pub(crate) fn remove(tree: &Path) -> Result<(), Error> {
     match tree.exists() {
         true => fs::remove_dir_all(tree).map_err(io_error("remove", tree)),
         false => Ok(()),

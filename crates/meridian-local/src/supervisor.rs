@@ -5,7 +5,7 @@
 
 use rustix::process::Signal;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     process::ExitStatus,
     sync::Arc,
@@ -178,7 +178,8 @@ impl Supervisor {
                 // In a task, because the supervisor must not wait for the nodes that it runs.
                 tokio::spawn(async move {
                     let _ = answer.send(match work.await {
-                        Ok(()) => Reply::Done,
+                        Ok(None) => Reply::Done,
+                        Ok(Some(message)) => Reply::Warned { message },
                         Err(message) => Reply::Refused { message },
                     });
                 });
@@ -192,9 +193,26 @@ impl Supervisor {
             }
             Event::Request(request, answer) => {
                 let reply = self.answer(&request);
+                self.note_stopped_regions();
                 let _ = answer.send(reply);
             }
         }
+    }
+
+    /// The health probes notice a fault only after the command that has caused it has returned.
+    fn note_stopped_regions(&self) {
+        let Some(emulation) = self.gateway.emulation.get() else {
+            return;
+        };
+        let mut stopped = BTreeSet::from_iter(self.nodes.keys().map(|it| it.region.clone()));
+        for (node, slot) in &self.nodes {
+            if slot.start_when_ended
+                || !matches!(slot.state, ProcessState::Killed | ProcessState::Paused)
+            {
+                stopped.remove(&node.region);
+            }
+        }
+        emulation.set_stopped_regions(stopped);
     }
 
     fn answer(&mut self, request: &Request) -> Reply {
@@ -217,6 +235,9 @@ impl Supervisor {
             Request::CheckServiceKeys { .. } | Request::AwaitServices | Request::ResetEmulator => {
                 Reply::Done
             }
+            Request::SaveEmulation | Request::ResetEmulation => Reply::Refused {
+                message: "this cluster is not run by `meridian local emulate` now".to_owned(),
+            },
             Request::NoteSeeded => {
                 if let Some(status) = self.gateway.status.get() {
                     status.note_seeded();
@@ -253,6 +274,10 @@ impl Supervisor {
             },
             Request::ClearCalls => {
                 self.gateway.seen_calls.clear();
+                // Every reset passes here.
+                if let Some(emulation) = self.gateway.emulation.get() {
+                    emulation.forget_administrators();
+                }
                 Reply::Done
             }
             Request::SetRegion { plan } => done(self.set_region(plan)),

@@ -37,9 +37,10 @@ use crate::{
 /// The prefix of the records of issued access keys that have no mark. A reset keeps them.
 pub(crate) const ISSUED: &str = "issued/";
 const RESET_PATHS: [&str; 2] = ["/_ministack/reset", "/moto-api/reset"];
-const ADMINISTRATOR: &str = "meridian";
+/// The IAM user that stands for placeholder credentials where the root cannot.
+pub const ADMINISTRATOR: &str = "meridian";
 /// Followed by the account, this is the administrator's unique id, which nodes take as its key.
-const ADMINISTRATOR_ID: &str = "AIDAADMIN";
+pub const ADMINISTRATOR_ID: &str = "AIDAADMIN";
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 const REPLICATION_WAIT: Duration = Duration::from_secs(2);
 
@@ -151,6 +152,7 @@ impl Front {
             }
         }
         self.cache.clear();
+        crate::lock(&self.emulator.replay).note_reset();
         self.drop_in.administrators.lock().await.clear();
         self.drop_in.is_unchanged.store(true, SeqCst);
         Ok(())

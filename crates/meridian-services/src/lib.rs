@@ -36,13 +36,14 @@ mod xml;
 
 pub use call::Call;
 pub use destination::{Destination, HostKind, OWN_SERVICES};
-pub use drop_in::{Peer, default_account};
+pub use drop_in::{ADMINISTRATOR, ADMINISTRATOR_ID, Peer, default_account};
 pub use emulator_url::EmulatorUrl;
 pub use error::Error;
 pub use front::{Cluster, Front, FrontSettings, ServicesReport, is_signature_check};
 pub use payload::{Body, full};
 pub use placeholders::{
-    Leniency, Placeholders, SECOND_ACCESS_KEY, check_drop_in, is_from_web_page,
+    Leniency, Placeholders, SECOND_ACCESS_KEY, check_drop_in, is_from_web_page, is_issued_key,
+    signer_account,
 };
 pub use protocol::{error_response, query_error, reject};
 pub use replay::Checkpoint;

@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use http::{HeaderMap, Request, request::Parts};
 use kms_os::system::now;
-use kms_sigv4::{PathForm, SigningContext, sign_request};
+use kms_sigv4::{PathForm, SigningContext, sha256_hex, sign_request};
+use kms_sigv4_verify::delegated::{self, SignatureClaim, Verification};
 use kms_types::{AccountId, LOCAL_KEY_MARK, Region, percent};
 
 use crate::{
@@ -43,6 +44,8 @@ pub enum Leniency {
     Unsigned,
     /// All of them.
     All,
+    /// All of them, whatever account they name.
+    OneAccount,
     /// All of them, whatever account and Region they name, as local-kms does.
     Pinned,
 }
@@ -90,19 +93,45 @@ impl Placeholders {
         if !head.headers.contains_key("host") {
             head.headers.set("host", "localhost")?;
         }
-        let secret = if credential.id == SECOND_ACCESS_KEY {
-            SECOND_ACCESS_KEY
-        } else {
-            self.secret
-        };
         let mut request = Request::from_parts(head, body);
-        sign_again(
+        self.sign(
             &mut request,
-            (&credential.id, secret),
+            &credential.id,
             &credential.region,
             &credential.service,
         )?;
         Ok(request)
+    }
+
+    /// Replaces the signature of a request with that of a development credential.
+    pub fn sign(
+        &self,
+        request: &mut Request<Bytes>,
+        id: &str,
+        region: &str,
+        service: &str,
+    ) -> Result<()> {
+        let secret = if id == SECOND_ACCESS_KEY {
+            SECOND_ACCESS_KEY
+        } else {
+            self.secret
+        };
+        sign_again(request, (id, secret), region, service)
+    }
+
+    /// Returns the request that asks a node who has signed this one. See [`signer_account`].
+    pub fn signature_check(&self, head: &Parts, body: &[u8]) -> Option<Request<Bytes>> {
+        let claim = SignatureClaim::read(head, &sha256_hex(body), now()).ok()?;
+        let check = Request::post(delegated::PATH).header("host", "localhost");
+        let mut check = check.body(serde_json::to_vec(&claim).ok()?.into()).ok()?;
+        self.sign(&mut check, "iam.amazonaws.com", &claim.region, "kms")
+            .ok()?;
+        Some(check)
+    }
+
+    /// Returns `true` for the conventions of local-kms.
+    pub fn has_one_account(&self) -> bool {
+        matches!(self.leniency, Leniency::OneAccount | Leniency::Pinned)
     }
 
     fn substitute(&self, head: &Parts) -> Option<Credential> {
@@ -118,14 +147,14 @@ impl Placeholders {
         let applies = match self.leniency {
             Leniency::Signed => region.is_some(),
             Leniency::Unsigned => given.is_none(),
-            Leniency::All | Leniency::Pinned => true,
+            Leniency::All | Leniency::OneAccount | Leniency::Pinned => true,
         };
         let id = given.as_ref().map_or("", |it| &it.id);
         let is_pinned = self.leniency == Leniency::Pinned;
         let keeps_id = match KeyKind::of(id) {
             KeyKind::Named => true,
-            KeyKind::Account(_) => !is_pinned,
-            _ => id == "test" && !is_pinned,
+            KeyKind::Account(_) => !self.has_one_account(),
+            _ => id == "test" && !self.has_one_account(),
         };
         applies.then_some(Credential {
             id: if keeps_id { id } else { &self.key_id }.to_owned(),
@@ -164,19 +193,34 @@ pub(crate) fn credential_words(head: &Parts) -> impl Iterator<Item = String> {
     })
 }
 
+/// Returns whether a local cluster has issued the access key, so that only nodes know its secret.
+pub fn is_issued_key(id: &str) -> bool {
+    KeyKind::of(id) == KeyKind::Issued
+}
+
+/// Reads the response to [`Placeholders::signature_check`]. `None` if the signature is not valid.
+pub fn signer_account(response: &[u8]) -> Option<AccountId> {
+    serde_json::from_slice::<Verification>(response)
+        .ok()?
+        .signer?
+        .ok()
+}
+
 /// Returns whether a browser has sent the request.
 pub fn is_from_web_page(headers: &HeaderMap) -> bool {
     headers.contains_key("origin") || headers.contains_key("sec-fetch-site")
 }
 
-/// Refuses the requests for the cluster's own services that a drop-in must not pass on.
-pub fn check_drop_in(head: &Parts, body: &[u8]) -> Result<()> {
+/// Refuses the requests for the cluster's own services that a drop-in must not pass on. Only a
+/// seed may give a key of its own the alias of an AWS managed key.
+pub fn check_drop_in(head: &Parts, body: &[u8], is_seed: bool) -> Result<()> {
     if is_from_web_page(&head.headers) && (is_kms(head) || Credential::of(head).is_some()) {
         let message = "A drop-in accepts no requests from web pages. Send no Origin or Sec-Fetch-Site header.";
         return Err(Error::api(403, "AccessDeniedException", message));
     }
     // Its nodes would accept this name, as those of a twin do.
-    if target(head) == "TrentService.CreateAlias"
+    if !is_seed
+        && target(head) == "TrentService.CreateAlias"
         && parse_json(body).is_ok_and(|it| it.text("AliasName").starts_with("alias/aws/"))
     {
         return Err(Error::client("NotAuthorizedException", ""));
@@ -261,7 +305,7 @@ mod tests {
 
     #[test]
     fn each_leniency_gives_its_caller_and_region() {
-        use Leniency::{All, Pinned, Signed, Unsigned};
+        use Leniency::{All, OneAccount, Pinned, Signed, Unsigned};
         let default = Some("root eu-west-2");
         for (leniency, id, region, expected) in [
             (All, "dummy", "us-west-1", Some("root us-west-1")),
@@ -277,6 +321,13 @@ mod tests {
             ),
             (Pinned, "444455556666", "us-west-1", default),
             (Pinned, "test", "us-west-1", default),
+            (
+                OneAccount,
+                "444455556666",
+                "us-west-1",
+                Some("root us-west-1"),
+            ),
+            (OneAccount, "test", "local", default),
             (Signed, "dummy", "eu-west-2", default),
             (Signed, "dummy", "local", None),
             (Unsigned, "dummy", "us-west-1", None),
@@ -321,7 +372,7 @@ mod tests {
     fn a_web_page_gets_no_request_signed() {
         for header in ["origin", "sec-fetch-site"] {
             let (head, ()) = kms().header(header, "null").body(()).unwrap().into_parts();
-            assert!(check_drop_in(&head, b"").is_err());
+            assert!(check_drop_in(&head, b"", false).is_err());
         }
         let link =
             Request::get("/?Action=CreateUser&X-Amz-Credential=a/1/us-east-1/iam/aws4_request");

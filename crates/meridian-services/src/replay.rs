@@ -19,12 +19,17 @@ use crate::{
     context::Context,
     emulator::Emulator,
     error::{Error, Result},
-    full, lock, payload, protocol,
+    full,
+    headers::HeadersExt,
+    lock, payload, protocol,
     settings::SEEN,
     shared::adoption,
 };
 
 const MAX_RECORDED_BYTES: usize = 512 << 20;
+/// An endless recording costs a long-lived emulator memory, and each reset time.
+const MAX_ENDLESS_BYTES: usize = 128 << 20;
+const MAX_ENDLESS_REQUESTS: usize = 10_000;
 /// Shorter words are not taken for ids.
 const MIN_ID_BYTES: usize = 8;
 const STACK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -43,6 +48,8 @@ pub struct Checkpoint {
 pub(crate) struct Replay {
     recording: Option<Vec<Exchange>>,
     recorded_bytes: usize,
+    /// Whether the recording continues after a checkpoint. At a limit it ends, and no request fails.
+    is_endless: bool,
     to_emulator: Ids,
     from_emulator: Ids,
 }
@@ -55,7 +62,12 @@ impl Front {
         Ok(())
     }
 
-    /// Ends the recording.
+    /// Records all further requests, for any number of checkpoints. The emulator keeps its data.
+    pub fn record_endlessly(&self) {
+        *lock(&self.emulator.replay) = Replay::endless();
+    }
+
+    /// Returns the present state, and ends a recording that is not endless.
     pub fn checkpoint(self: Arc<Self>) -> BoxFuture<'static, Result<Checkpoint>> {
         Box::pin(async move {
             adoption::catch_up(&Context::new(
@@ -65,10 +77,7 @@ impl Front {
                 kms_types::AccountId::LOCAL,
             ))
             .await;
-            let exchanges = lock(&self.emulator.replay)
-                .recording
-                .take()
-                .unwrap_or_default();
+            let exchanges = lock(&self.emulator.replay).exchanges()?;
             let mut records = self.store.list::<Value>("")?;
             // Resources will have other creation times.
             records.retain(|(name, _)| !name.starts_with(SEEN));
@@ -76,44 +85,59 @@ impl Front {
         })
     }
 
-    /// Returns to a checkpoint.
-    pub fn restore(self: Arc<Self>, checkpoint: &Checkpoint) -> BoxFuture<'_, Result<()>> {
+    /// Returns to a checkpoint. The result counts its requests that the emulator has refused now.
+    pub fn restore(self: Arc<Self>, checkpoint: &Checkpoint) -> BoxFuture<'_, Result<usize>> {
         Box::pin(async move {
-            *lock(&self.emulator.replay) = Replay::default();
-            self.clone().reset_emulator().await?;
-            let mut known = HashSet::new();
-            for (request, first) in &checkpoint.exchanges {
-                known.extend(
-                    words(request.uri().to_string().as_bytes())
-                        .chain(words(request.body()))
-                        .map(<[u8]>::to_vec),
-                );
-                let again = self.emulator.repeat(request, first).await?;
+            let is_endless = std::mem::take(&mut *lock(&self.emulator.replay)).is_endless;
+            let refused = self.repeat_all(checkpoint).await;
+            if is_endless {
                 let mut replay = lock(&self.emulator.replay);
-                replay.learn(first.body(), again.body(), &mut known);
-                for (name, value) in first.headers() {
-                    let other = again.headers().get(name).unwrap_or(value);
-                    replay.learn(value.as_bytes(), other.as_bytes(), &mut known);
-                }
+                replay.is_endless = true;
+                replay.recording = refused.is_ok().then(|| checkpoint.exchanges.clone());
+                replay.recorded_bytes = checkpoint.exchanges.iter().map(size).sum();
             }
-            for (name, record) in &checkpoint.records {
-                self.store.put(name, record).await?;
-            }
-            Ok(())
+            refused
         })
+    }
+
+    async fn repeat_all(self: &Arc<Self>, checkpoint: &Checkpoint) -> Result<usize> {
+        self.clone().reset_emulator().await?;
+        let mut known = HashSet::new();
+        let mut refused = 0;
+        for (request, first) in &checkpoint.exchanges {
+            known.extend(
+                words(request.uri().to_string().as_bytes())
+                    .chain(words(request.body()))
+                    .map(<[u8]>::to_vec),
+            );
+            let again = self.emulator.repeat(request, first).await?;
+            refused += usize::from(first.status().is_success() && !again.status().is_success());
+            let mut replay = lock(&self.emulator.replay);
+            replay.learn(first.body(), again.body(), &mut known);
+            for (name, value) in first.headers() {
+                let other = again.headers().get(name).unwrap_or(value);
+                replay.learn(value.as_bytes(), other.as_bytes(), &mut known);
+            }
+        }
+        for (name, record) in &checkpoint.records {
+            self.store.put(name, record).await?;
+        }
+        Ok(refused)
     }
 }
 
 impl Emulator {
     /// Sends a request once.
     pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>> {
-        let (is_recorded, is_translated) = {
-            let replay = lock(&self.replay);
-            (replay.recording.is_some(), !replay.to_emulator.is_empty())
-        };
-        if is_recorded {
-            return self.record(request).await;
-        } else if !is_translated {
+        let is_recorded = lock(&self.replay).records(request.headers());
+        match is_recorded {
+            true => self.record(request).await,
+            false => self.translate(request).await,
+        }
+    }
+
+    async fn translate(&self, request: Request<Body>) -> Result<Response<Body>> {
+        if lock(&self.replay).to_emulator.is_empty() {
             return self.transmit(request).await;
         }
         // The content of S3 objects is the user's, and has checksums.
@@ -145,20 +169,15 @@ impl Emulator {
     async fn record(&self, request: Request<Body>) -> Result<Response<Body>> {
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, payload::read(body).await?);
-        let response = read(self.transmit(request.clone().map(full)).await?).await?;
-        let mut replay = lock(&self.replay);
-        replay.recorded_bytes += request.body().len() + response.body().len();
-        if replay.recorded_bytes > MAX_RECORDED_BYTES {
-            return Err(Error::api(
-                413,
-                "RequestEntityTooLarge",
-                "A setup can exchange 512 MiB with the emulator.",
-            ));
+        let response = self.translate(request.clone().map(full)).await?;
+        // Downloads and event streams change nothing, and may be of any length.
+        let kind = response.headers().text("content-type").unwrap_or_default();
+        let is_download = request.method().is_safe() && response.headers().contains_key("etag");
+        if is_download || kind.contains("eventstream") {
+            return Ok(response);
         }
-        replay
-            .recording
-            .get_or_insert_default()
-            .push((request, response.clone()));
+        let response = read(response).await?;
+        lock(&self.replay).add((request, response.clone()))?;
         Ok(response.map(full))
     }
 
@@ -186,6 +205,60 @@ impl Emulator {
 }
 
 impl Replay {
+    fn endless() -> Self {
+        Self {
+            recording: Some(Vec::new()),
+            is_endless: true,
+            ..Self::default()
+        }
+    }
+
+    /// Begins an endless recording again, because the emulator is empty.
+    pub(crate) fn note_reset(&mut self) {
+        if self.is_endless {
+            *self = Self::endless();
+        }
+    }
+
+    /// Returns whether to record a request. A large upload ends an endless recording unread.
+    fn records(&mut self, headers: &HeaderMap) -> bool {
+        let length = headers
+            .text("content-length")
+            .or(headers.text("x-amz-decoded-content-length"));
+        let length: usize = length.and_then(|it| it.parse().ok()).unwrap_or(0);
+        let is_full = |recording: &mut Vec<Exchange>| {
+            self.recorded_bytes.saturating_add(length) > MAX_ENDLESS_BYTES
+                || recording.len() >= MAX_ENDLESS_REQUESTS
+        };
+        self.recording.take_if(|it| self.is_endless && is_full(it));
+        self.recording.is_some()
+    }
+
+    fn add(&mut self, exchange: Exchange) -> Result<()> {
+        // Each repetition of a long poll would wait again for nothing.
+        let is_poll = exchange.0.headers().text("x-amz-target") == Some("AmazonSQS.ReceiveMessage");
+        if is_poll && !words(exchange.1.body()).any(|it| it == b"MessageId") {
+            return Ok(());
+        }
+        self.recorded_bytes += size(&exchange);
+        if !self.is_endless && self.recorded_bytes > MAX_RECORDED_BYTES {
+            return Err(too_large("A setup can exchange 512 MiB with the emulator."));
+        }
+        if let Some(recording) = &mut self.recording {
+            recording.push(exchange);
+        }
+        Ok(())
+    }
+
+    fn exchanges(&mut self) -> Result<Vec<Exchange>> {
+        match self.is_endless {
+            true => self.recording.clone().ok_or_else(|| {
+                too_large("The emulator has had more than 10,000 requests or 128 MiB, which a reset cannot repeat.")
+            }),
+            false => Ok(self.recording.take().unwrap_or_default()),
+        }
+    }
+
     /// Pairs the words in which two responses of one shape differ, unless a client has chosen them.
     fn learn(&mut self, first: &[u8], again: &[u8], known: &mut HashSet<Vec<u8>>) {
         let is_id = |word: &[u8]| {
@@ -206,6 +279,14 @@ impl Replay {
             }
         }
     }
+}
+
+fn size((request, response): &Exchange) -> usize {
+    request.body().len() + response.body().len()
+}
+
+fn too_large(message: &str) -> Error {
+    Error::api(413, "RequestEntityTooLarge", message)
 }
 
 async fn read(response: Response<Body>) -> Result<Response<Bytes>> {
@@ -263,5 +344,23 @@ mod tests {
             translated(b"secret%3Adb-AbCdEf&a=%", &replay.to_emulator),
             b"secret%3Adb-UvWxYz&a=%"
         );
+    }
+
+    #[test]
+    fn an_endless_recording_ends_at_a_limit_without_failing_a_request() {
+        let upload =
+            HeaderMap::from_iter([(http::header::CONTENT_LENGTH, (MAX_ENDLESS_BYTES + 1).into())]);
+        for (count, headers) in [(MAX_ENDLESS_REQUESTS, HeaderMap::new()), (1, upload)] {
+            let mut replay = Replay::endless();
+            for _ in 0..count {
+                assert!(
+                    replay.records(&HeaderMap::new()) && replay.add(Exchange::default()).is_ok()
+                );
+            }
+            assert_eq!(replay.exchanges().ok().map(|it| it.len()), Some(count));
+            assert!(!replay.records(&headers) && replay.exchanges().is_err());
+            replay.note_reset();
+            assert!(replay.exchanges().is_ok_and(|it| it.is_empty()));
+        }
     }
 }

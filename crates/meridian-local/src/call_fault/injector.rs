@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Asked, CallFault, Moment, Outcome};
+use super::{Asked, CallFault, Moment, Outcome, Selection};
 use crate::{
     fault_meter::{FaultId, FaultMeter},
     links::Share,
@@ -104,6 +104,18 @@ impl CallFaults {
             .iter()
             .map(|entry| entry.meter.id())
             .collect()
+    }
+
+    /// Whether a fault selects the KMS requests to `region`, but not those to `other`.
+    pub(crate) fn tells_apart(&self, region: &Region, other: &Region) -> bool {
+        self.has_any.load(Relaxed)
+            && self.entries().iter().any(|Entry { fault, .. }| {
+                let Selection {
+                    services, regions, ..
+                } = &fault.calls;
+                let is_for_kms = services.is_empty() || services.iter().any(|it| it == "kms");
+                is_for_kms && regions.contains(region) && !regions.contains(other)
+            })
     }
 
     pub(crate) fn hides_changes(&self) -> bool {

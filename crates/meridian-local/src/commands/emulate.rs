@@ -1,7 +1,7 @@
-//! `meridian local emulate`: a throwaway drop-in with the conventions of LocalStack and local-kms.
+//! `meridian local emulate`: a drop-in with the conventions of LocalStack and local-kms.
 
 use clap::Args;
-use kms_os::{say, say_err, system::OsEntropy};
+use kms_os::{platform::mounts::mount_points, say, say_err, system::OsEntropy};
 use kms_types::AccountId;
 use meridian_runner::Environment;
 use meridian_services::{Leniency, Placeholders};
@@ -9,9 +9,9 @@ use std::{
     env,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
-    sync::Arc,
     time::Duration,
 };
+use walkdir::WalkDir;
 
 use super::{
     flags::DATA_DIR_VARIABLE,
@@ -20,18 +20,24 @@ use super::{
 };
 use crate::{
     control_api::{self, Access},
-    conventions::{EmulationPlan, EmulatorStatus, HookRunner, HookStage, find_hooks},
+    conventions::{
+        EmulationPlan, EmulatorStatus, Hook, HookRunner, HookStage, INIT_DIR, describe_ports,
+        find_hooks, find_old_hooks,
+    },
     credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
     emulator::keep_through_resets,
     error::{ClusterError, Error, SpecError, io_error},
-    gateway::extra_door,
+    gateway::{Emulation, extra_door},
     generate, identities,
     layout::{Cluster, DataDir, loopback, this_machine},
     links::Carriage,
+    persistence::Persistence,
     ports,
     probe::Probe,
+    regions::add_if_missing,
     running::{self, Running},
     seed::Seed,
+    snapshot::lock_layout,
     spec::ClusterSpec,
     supervisor::Restart,
 };
@@ -44,8 +50,9 @@ pub(super) const EXAMPLES: &str = "Examples:
   KMS_SEED_PATH=seed.yaml meridian local emulate      with the keys of a local-kms seed
   meridian local emulate --init-dir init              runs the hooks in init/ready.d
   SERVICES=kms,s3 meridian local emulate              starts moto_server for S3
+  MERIDIAN_PERSIST=keys meridian local emulate        keeps the keys in this directory
 
-Each start is empty, and the keys are deleted at the end. docs/test/emulators.md lists the variables.";
+Without MERIDIAN_PERSIST, the keys are deleted at the end. docs/reference/emulator.md lists the variables.";
 
 /// Flags of `local emulate`.
 #[derive(Debug, Args)]
@@ -61,7 +68,8 @@ pub struct EmulateArgs {
     /// Let hooks use the AWS credentials and profiles of this environment, instead of `test`.
     #[arg(long)]
     keep_aws_config: bool,
-    /// An empty directory for the cluster [default: a temporary one].
+    /// An empty directory for the cluster [default: a temporary one]. With MERIDIAN_PERSIST, it
+    /// becomes a link to the cluster.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// Start nothing. Exit with 0 if the one with these variables serves and has run its hooks.
@@ -71,12 +79,13 @@ pub struct EmulateArgs {
 
 pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
     let variable = |name: &str| Some(env::var_os(name)?.to_string_lossy().into_owned());
-    let found = find_hooks(
-        args.init_dir
-            .as_deref()
-            .unwrap_or(Path::new("/etc/localstack/init")),
-    )?;
-    let mut plan = EmulationPlan::new(&variable, Path::try_exists, !found.is_empty())?;
+    let mut found = find_hooks(args.init_dir.as_deref().unwrap_or(Path::new(INIT_DIR)))?;
+    let mounts = mount_points();
+    let is_in_use = |path: &Path| {
+        let mut entries = WalkDir::new(path).into_iter().flatten();
+        mounts.iter().any(|it| it == path) || entries.any(|it| !it.file_type().is_dir())
+    };
+    let mut plan = EmulationPlan::new(&variable, Path::try_exists, is_in_use, !found.is_empty())?;
     if args.init_dir.is_some() && found.is_empty() {
         plan.warnings
             .push("--init-dir has no hooks; they belong in its `ready.d`".into());
@@ -92,11 +101,22 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
     let mut signals = Signals::new(Hangup::Stops)?;
     Access::chosen_token()?;
     check_ports(&plan, address)?;
+    // Outside a container, `/data` has nothing to do with an emulator.
+    if args.drop_in_remote {
+        plan.warnings.extend(plan.ignored_mounts(is_in_use));
+    }
+    if let Some(directory) = &plan.old_hooks {
+        found = find_old_hooks(directory)?;
+        if found.is_empty() {
+            plan.warnings.push(format!(
+                "{directory:?} is ignored: it has no files whose names end in .sh"
+            ));
+        }
+    }
     for warning in &plan.warnings {
         say_err!("meridian: warning: {warning}");
     }
     let scratch = tempfile::tempdir().map_err(io_error("write to", &env::temp_dir()))?;
-    let dir = DataDir::new(args.data_dir.as_deref().unwrap_or(scratch.path()))?;
     let spec = ClusterSpec {
         regions: plan.regions.clone(),
         nodes: vec![1],
@@ -104,14 +124,33 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
         services: plan.emulator.clone(),
         ..ClusterSpec::default()
     };
-    let mut cluster = generate::create(&dir, &spec, &mut OsEntropy)?;
+    let (dir, mut cluster, persistence) = match &plan.persistence {
+        Some(root) => {
+            let (persistence, cluster) = Persistence::open(root, &spec)?;
+            args.data_dir
+                .iter()
+                .try_for_each(|it| persistence.link_from(it))?;
+            plan.regions
+                .splice(..0, persistence.unfinished_regions.clone());
+            (persistence.dir.clone(), cluster, Some(persistence))
+        }
+        None => {
+            let dir = DataDir::new(args.data_dir.as_deref().unwrap_or(scratch.path()))?;
+            (
+                dir.clone(),
+                generate::create(&dir, &spec, &mut OsEntropy)?,
+                None,
+            )
+        }
+    };
+    cluster.serving.emulates = true;
     cluster.serving.listen = Some(address).filter(|it| !it.is_loopback());
     cluster.serving.trusts_remote = cluster.serving.is_open();
     cluster.serving.account = Some(AccountId::LOCAL);
-    cluster.serving.names.extend(plan.own_name.clone());
+    cluster.serving.names = Vec::from_iter(plan.own_name.clone());
     cluster.save(&dir)?;
     warn_if_trusting(&cluster);
-    let hooks = hook_runner(args, EmulatorStatus::starting(&plan, found), &dir, &cluster);
+    let hooks = hook_runner(args, &plan, found, &dir, &cluster);
 
     let mut running = None;
     let result = tokio::select! {
@@ -126,6 +165,9 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
         }
         running.kill().await;
     }
+    if persistence.is_some() {
+        return result;
+    }
     result.and(Cluster::open(&dir).and_then(|now| generate::wipe(&dir, &now)))
 }
 
@@ -136,7 +178,15 @@ async fn serve(
     (dir, cluster): (&DataDir, Cluster),
     slot: &mut Option<Running>,
 ) -> Result<(), Error> {
-    let seed = plan.local_kms.seed.as_deref().map(Seed::read).transpose()?;
+    let seed = plan
+        .local_kms
+        .seed
+        .as_deref()
+        .map(Seed::read_for_emulator)
+        .transpose()?;
+    seed.iter().for_each(Seed::warn);
+    let local_kms = local_kms_placeholders(plan);
+    let emulation = Emulation::new(dir, local_kms.clone(), plan.local_kms.is_provider)?;
 
     hooks.run(HookStage::Boot).await;
     hooks.run(HookStage::Start).await;
@@ -146,6 +196,8 @@ async fn serve(
         running::start_with_status(dir, cluster, Restart::Backoff, Carriage::Supervisor, status)
             .await?,
     );
+    // The gateway holds up all requests until the nodes serve.
+    running.gateway().emulation.get_or_init(|| emulation);
     let cluster = running.cluster.clone();
     let place = |port| SocketAddr::new(cluster.serving.address(), port);
     let _control_api = control_api::start(dir, plan.control_port.map_or(loopback(0), place))?;
@@ -154,29 +206,29 @@ async fn serve(
     }
     running.serves(START_TIMEOUT, |_| {}).await?;
     identities::everywhere(dir, &cluster, START_TIMEOUT).await?;
+    for region in &plan.regions {
+        let _lock = lock_layout(dir).await?;
+        add_if_missing(dir, region).await?;
+    }
 
-    let account = plan.local_kms.account.to_string();
-    let region = &plan.local_kms.region;
     if let Some(seed) = seed {
+        let (account, region) = (&local_kms.key_id, &local_kms.region);
         let seed = seed.with_default_region(region);
-        seed.apply_as(&account, dir, &cluster).await?;
+        seed.apply_as(account, dir, &cluster).await?;
         keep_through_resets(dir, &cluster, plan.local_kms.seed.as_deref(), true).await?;
         say!(
             "seeded {} keys in {region}, account {account}",
             seed.keys.len()
         );
     }
+    // Clients that wait only for a port or the health route must not get into the snapshot.
+    let has_hooks = hooks.status.has_hooks(HookStage::Ready);
+    if !has_hooks {
+        conclude(plan, running).await?;
+    }
     // Only now, because the clients of local-kms take an open port to mean that the keys exist.
     if let Some(port) = plan.local_kms_port() {
-        let pinned = cluster.placeholders().map(|it| Placeholders {
-            key_id: account,
-            region: region.clone(),
-            leniency: Leniency::Pinned,
-            // The cluster is new, and a front knows the keys that its emulator has issued.
-            are_issued_keys_marked: true,
-            ..it
-        });
-        running.serve(extra_door(place(port), pinned)?);
+        running.serve(extra_door(place(port), Some(local_kms))?);
         say!("Local KMS started on {}", place(port));
     }
     hooks.status.note_seeded();
@@ -185,15 +237,48 @@ async fn serve(
         place(cluster.gateway),
         dir.root().display()
     );
-    hooks.run(HookStage::Ready).await;
+    if has_hooks {
+        hooks.run_scripts(HookStage::Ready).await;
+        conclude(plan, running).await?;
+    }
+    hooks.status.note_completed(HookStage::Ready);
     say!("Ready.");
     running.stopping().cancelled().await;
     Ok(())
 }
 
+/// Prints which keys there are, and saves the state to which resets return.
+async fn conclude(plan: &EmulationPlan, running: &Running) -> Result<(), Error> {
+    for line in describe_ports(plan, &Cluster::open(&running.dir)?).await {
+        say!("{line}");
+    }
+    // A hook may have killed a Region on purpose.
+    let saved = running.gateway().save_state(true).await;
+    let failure = |error| Some(format!("resets cannot return to this state: {error}"));
+    if let Some(warning) = saved.unwrap_or_else(failure) {
+        say_err!("meridian: warning: {warning}");
+    }
+    Ok(())
+}
+
+fn local_kms_placeholders(plan: &EmulationPlan) -> Placeholders {
+    Placeholders {
+        key_id: plan.local_kms.account.to_string(),
+        secret: SECRET_ACCESS_KEY,
+        region: plan.local_kms.region.clone(),
+        leniency: match plan.local_kms.routes_by_signature {
+            true => Leniency::OneAccount,
+            false => Leniency::Pinned,
+        },
+        // No earlier release has run this cluster, and a front knows its emulator's keys.
+        are_issued_keys_marked: true,
+    }
+}
+
 fn hook_runner(
     args: &EmulateArgs,
-    status: Arc<EmulatorStatus>,
+    plan: &EmulationPlan,
+    hooks: Vec<Hook>,
     dir: &DataDir,
     cluster: &Cluster,
 ) -> HookRunner {
@@ -203,7 +288,8 @@ fn hook_runner(
     environment.add_services(&crate::ENDPOINT_VARIABLES, &endpoint);
     environment.set(DATA_DIR_VARIABLE, &dir.root().to_string_lossy());
     HookRunner {
-        status,
+        status: EmulatorStatus::starting(plan, hooks),
+        variables: plan.hook_variables.clone(),
         endpoint,
         isolation: (!args.keep_aws_config).then_some(environment),
     }

@@ -4,7 +4,14 @@ use clap::Args;
 use kms_admin::confirm::{ConfirmArgs, Cost};
 use serde_json::json;
 
-use crate::{commands::flags::OutputArgs, error::Error, snapshot};
+use crate::{
+    commands::flags::OutputArgs,
+    control,
+    error::Error,
+    layout::Cluster,
+    protocol::{Reply, Request},
+    snapshot,
+};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian local snapshot                 after the keys that all tests share are created
@@ -30,9 +37,17 @@ pub struct ResetArgs {
 }
 
 pub(super) async fn save(args: &SnapshotArgs) -> Result<(), Error> {
-    snapshot::save(&args.output.data_dir()?).await?;
-    let text = "saved; `meridian local reset` returns to this state";
-    args.output.print(text, json!({ "saved": true }));
+    let dir = args.output.data_dir()?;
+    let reply = match Cluster::open(&dir)?.serving.emulates {
+        true => control::request(&dir, &Request::SaveEmulation).await?,
+        false => snapshot::save(&dir).await.map(|()| Reply::Done)?,
+    };
+    print(
+        &args.output,
+        "saved",
+        "saved; `meridian local reset` returns to this state",
+        reply,
+    );
     Ok(())
 }
 
@@ -42,8 +57,20 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), Error> {
         losses: vec!["every key and every change since the snapshot is discarded".to_owned()],
         name: dir.name(),
     })?;
-    snapshot::reset(&dir).await?;
-    args.output
-        .print("reset to the snapshot", json!({ "reset": true }));
+    let reply = match Cluster::open(&dir)?.serving.emulates {
+        true => control::request(&dir, &Request::ResetEmulation).await?,
+        false => snapshot::reset(&dir).await.map(|()| Reply::Done)?,
+    };
+    print(&args.output, "reset", "reset to the snapshot", reply);
     Ok(())
+}
+
+fn print(output: &OutputArgs, field: &str, text: &str, reply: Reply) {
+    match reply {
+        Reply::Warned { message } => output.print(
+            &format!("{text}\nwarning: {message}"),
+            json!({ field: true, "warnings": [message] }),
+        ),
+        _ => output.print(text, json!({ field: true })),
+    }
 }

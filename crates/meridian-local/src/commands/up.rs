@@ -39,6 +39,7 @@ use crate::{
     readiness::readiness,
     running::{self, Running, is_supervised},
     seed::Seed,
+    snapshot,
     spec::{ClusterSpec, aws_default_regions, warn_if_large},
     supervisor::Restart,
 };
@@ -225,6 +226,12 @@ fn open(dir: &DataDir, shape: &ShapeArgs, serving: &ServingArgs) -> Result<Clust
     if !is_new {
         shape.agree(dir, &cluster)?;
     }
+    // It may be the directory of MERIDIAN_PERSIST.
+    if std::mem::take(&mut cluster.serving.emulates) {
+        snapshot::finish_reset(dir)?;
+        cluster.regions = Cluster::open(dir)?.regions;
+        cluster.save(dir)?;
+    }
     if shape.account.is_some() {
         cluster.serving.account = shape.account;
         cluster.save(dir)?;
@@ -255,7 +262,9 @@ pub(super) async fn run(args: &UpArgs) -> Result<(), Error> {
         Age::New
     };
     // A mistake in a file is to show now, and not after nine nodes have started.
-    args.seed.as_deref().map(Seed::read).transpose()?;
+    if let Some(path) = &args.seed {
+        Seed::read(path)?.warn();
+    }
     args.interfaces.check()?;
     let cluster = open(&dir, &args.shape, &args.serving)?;
     args.latency.check(&cluster)?;

@@ -12,6 +12,7 @@ use std::{
     process::Stdio,
     sync::Arc,
 };
+use tempfile::NamedTempFile;
 use tokio::process::{Child, Command};
 use walkdir::WalkDir;
 
@@ -35,6 +36,9 @@ pub(crate) struct Hook {
     state: HookState,
     #[serde(skip)]
     path: PathBuf,
+    /// Before 2.0, LocalStack sourced all hooks in one bash.
+    #[serde(skip)]
+    is_sourced: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Serialize)]
@@ -52,6 +56,7 @@ pub(crate) struct HookRunner {
     pub(crate) endpoint: String,
     /// Keeps hooks from the user's own AWS credentials. A container has none to protect.
     pub(crate) isolation: Option<Environment>,
+    pub(crate) variables: Vec<(&'static str, String)>,
 }
 
 /// Ends an interrupted hook with its children. A finished one may leave a server running.
@@ -88,27 +93,54 @@ pub(crate) fn find_hooks(root: &Path) -> Result<Vec<Hook>, Error> {
     let mut hooks = Vec::new();
     for stage in HookStage::ALL {
         let directory = root.join(format!("{}.d", stage.name()));
-        for path in scripts_in(&directory).map_err(io_error("read", &directory))? {
-            let name = path
-                .file_name()
-                .unwrap_or_default()
-                .to_string_lossy()
-                .into_owned();
-            hooks.push(Hook {
-                stage,
-                name,
-                state: HookState::Unknown,
-                path,
-            });
-        }
+        let scripts = scripts_in(&directory).map_err(io_error("read", &directory))?;
+        hooks.extend(
+            scripts
+                .into_iter()
+                .map(|path| Hook::new(stage, path, false)),
+        );
     }
     Ok(hooks)
+}
+
+/// Lists the hooks in the directory of LocalStack before 2.0, which runs only its own `.sh` files.
+pub(crate) fn find_old_hooks(directory: &Path) -> Result<Vec<Hook>, Error> {
+    let mut scripts = scripts_in(directory).map_err(io_error("read", directory))?;
+    scripts.retain(|it| it.parent() == Some(directory) && has_extension(it, "sh"));
+    Ok(scripts
+        .into_iter()
+        .map(|path| Hook::new(HookStage::Ready, path, true))
+        .collect())
+}
+
+impl Hook {
+    fn new(stage: HookStage, path: PathBuf, is_sourced: bool) -> Self {
+        let name = path
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
+        Self {
+            stage,
+            name,
+            state: HookState::Unknown,
+            path,
+            is_sourced,
+        }
+    }
 }
 
 impl HookRunner {
     /// A hook that fails does not stop the others, because projects rely on that.
     pub(crate) async fn run(&self, stage: HookStage) {
+        self.run_scripts(stage).await;
+        self.status.note_completed(stage);
+    }
+
+    /// Like [`Self::run`], but the init routes do not yet show the stage as completed.
+    pub(crate) async fn run_scripts(&self, stage: HookStage) {
         let hooks = self.status.progress().hooks.clone();
+        let mut shell_state = None;
         for (index, hook) in hooks.iter().enumerate().filter(|(_, it)| it.stage == stage) {
             let set_state = |state| {
                 if let Some(hook) = self.status.progress().hooks.get_mut(index) {
@@ -119,7 +151,7 @@ impl HookRunner {
             let name = escape_text(&hook.path.to_string_lossy()).replace("Ready", "ready");
             say!("running {name}");
             set_state(HookState::Running);
-            match self.execute(&hook.path).await {
+            match self.execute(hook, &mut shell_state).await {
                 Ok(()) => set_state(HookState::Successful),
                 Err(error) => {
                     say_err!("meridian: the hook {name} failed: {error}");
@@ -127,16 +159,24 @@ impl HookRunner {
                 }
             }
         }
-        self.status.progress().completed.insert(stage);
     }
 
-    async fn execute(&self, path: &Path) -> io::Result<()> {
-        let mut copy = tempfile::NamedTempFile::new()?;
-        let mut command = command_for(path, &mut copy)?;
+    async fn execute(
+        &self,
+        hook: &Hook,
+        shell_state: &mut Option<NamedTempFile>,
+    ) -> io::Result<()> {
+        let mut copy = NamedTempFile::new()?;
+        let mut command = match (hook.is_sourced, shell_state) {
+            (false, _) => command_for(&hook.path, &mut copy)?,
+            (true, Some(state)) => sourcing(&hook.path, &mut copy, state)?,
+            (true, state) => sourcing(&hook.path, &mut copy, state.insert(NamedTempFile::new()?))?,
+        };
         if let Some(environment) = &self.isolation {
             environment.apply(&mut command);
         }
         let child = command
+            .envs(self.variables.iter().cloned())
             .env("AWS_ENDPOINT_URL", &self.endpoint)
             .env(
                 "LOCALSTACK_HOST",
@@ -181,7 +221,7 @@ fn has_extension(path: &Path, extension: &str) -> bool {
 }
 
 /// A checkout on Windows gives scripts CRLF and no execute bit. Those run from a clean `copy`.
-fn command_for(path: &Path, copy: &mut tempfile::NamedTempFile) -> io::Result<Command> {
+fn command_for(path: &Path, copy: &mut NamedTempFile) -> io::Result<Command> {
     if has_extension(path, "py") {
         let mut command = Command::new("python3");
         command.arg(path);
@@ -199,20 +239,38 @@ fn command_for(path: &Path, copy: &mut tempfile::NamedTempFile) -> io::Result<Co
     let mut command = Command::new(words.next().unwrap_or("bash"));
     command.args(words);
     if !is_clean {
-        // Sourced, so that `$0` still leads to the files beside the script. BASH_SOURCE would not:
-        // bash ignores assignments to it, and a value from the environment would also replace that
-        // of every script that the hook calls.
-        let text = text
-            .replace("${BASH_SOURCE[0]", "${0")
-            .replace("${BASH_SOURCE}", "${0}")
-            .replace("${BASH_SOURCE%", "${0%")
-            .replace("$BASH_SOURCE", "${0}");
-        copy.write_all(text.as_bytes())?;
-        let source = format!(". {}", shell_words::quote(&copy.path().to_string_lossy()));
-        command.args(["-c", &source]);
+        command.args(["-c", &source_line(&text, copy)?]);
     }
     command.arg(path);
     Ok(command)
+}
+
+/// Gives the hook the variables, functions and directory that the earlier ones have left in `state`.
+fn sourcing(path: &Path, copy: &mut NamedTempFile, state: &NamedTempFile) -> io::Result<Command> {
+    const CARRY: &str = r#"_state=$1; shift; set -a; . "$_state"
+        trap '{ export -p; declare -f; printf "cd %q\n" "$PWD"; } >"$_state"' EXIT"#;
+    let source = source_line(&String::from_utf8_lossy(&file::read(path)?), copy)?;
+    let mut command = Command::new("bash");
+    command
+        .args(["-c", &format!("{CARRY}\n{source}")])
+        .args([path, state.path()]);
+    Ok(command)
+}
+
+/// Sourced, so that `$0` still leads to the files beside the script. BASH_SOURCE would not: bash
+/// ignores assignments to it, and a value from the environment would also replace that of every
+/// script that the hook calls.
+fn source_line(text: &str, copy: &mut NamedTempFile) -> io::Result<String> {
+    let text = text
+        .replace("${BASH_SOURCE[0]", "${0")
+        .replace("${BASH_SOURCE}", "${0}")
+        .replace("${BASH_SOURCE%", "${0%")
+        .replace("$BASH_SOURCE", "${0}");
+    copy.write_all(text.as_bytes())?;
+    Ok(format!(
+        ". {}",
+        shell_words::quote(&copy.path().to_string_lossy())
+    ))
 }
 
 #[cfg(test)]
@@ -250,6 +308,7 @@ mod tests {
             status: EmulatorStatus::without_hooks(),
             endpoint: String::new(),
             isolation: None,
+            variables: Vec::new(),
         };
         runner.status.progress().hooks = find_hooks(root.path()).unwrap();
         runner.run(HookStage::Ready).await;
@@ -264,5 +323,29 @@ mod tests {
             .map(|it| &it.name)
             .collect();
         assert_eq!(failed, ["b2.sh"]);
+    }
+
+    #[tokio::test]
+    async fn old_hooks_share_one_bash_whatever_their_first_line_says() {
+        let root = tempfile::tempdir().unwrap();
+        for (name, text) in [
+            (
+                "1.sh",
+                "#!/bin/sh\r\nKEY=a; note() { echo $1 >>log; }; cd ${0%/*}; return\r\n",
+            ),
+            ("2.sh", "#!/bin/false\n[[ $# == 0 ]] && note $KEY$GIVEN"),
+            ("3.py", "open(__file__[:-4] + 'log', 'w')"),
+        ] {
+            fs::write(root.path().join(name), text).unwrap();
+        }
+        let runner = HookRunner {
+            status: EmulatorStatus::without_hooks(),
+            endpoint: String::new(),
+            isolation: None,
+            variables: vec![("GIVEN", "b".into())],
+        };
+        runner.status.progress().hooks = find_old_hooks(root.path()).unwrap();
+        runner.run(HookStage::Ready).await;
+        assert_eq!(fs::read_to_string(root.path().join("log")).unwrap(), "ab\n");
     }
 }

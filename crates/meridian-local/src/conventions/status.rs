@@ -20,7 +20,7 @@ pub(crate) struct EmulatorStatus(Mutex<Progress>);
 #[derive(Default)]
 pub(super) struct Progress {
     pub(super) hooks: Vec<Hook>,
-    pub(super) completed: BTreeSet<HookStage>,
+    completed: BTreeSet<HookStage>,
     is_seeded: bool,
     /// The emulator has health routes of its own, which are only held back for the seed.
     defers_to_emulator: bool,
@@ -61,6 +61,18 @@ impl EmulatorStatus {
 
     pub(crate) fn note_seeded(&self) {
         self.progress().is_seeded = true;
+    }
+
+    pub(crate) fn note_completed(&self, stage: HookStage) {
+        self.progress().completed.insert(stage);
+    }
+
+    pub(crate) fn has_completed(&self, stage: HookStage) -> bool {
+        self.progress().completed.contains(&stage)
+    }
+
+    pub(crate) fn has_hooks(&self, stage: HookStage) -> bool {
+        self.progress().hooks.iter().any(|it| it.stage == stage)
     }
 
     pub(crate) fn note_use(&self, signing_name: &str) {
@@ -140,7 +152,14 @@ impl Progress {
             .iter()
             .map(|(name, is_used)| (name, state(*is_used)))
             .collect();
-        json!({ "services": services, "edition": "meridian", "version": env!("CARGO_PKG_VERSION") })
+        // Projects with the old hook directory wait for this word.
+        let is_ready = serves && self.completed.contains(&HookStage::Ready);
+        json!({
+            "services": services,
+            "features": { "initScripts": if is_ready { "initialized" } else { "initializing" } },
+            "edition": "meridian",
+            "version": env!("CARGO_PKG_VERSION"),
+        })
     }
 }
 

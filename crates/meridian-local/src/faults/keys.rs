@@ -11,6 +11,7 @@ use crate::{
     call_fault::{AliasTarget, CallFault, key_name},
     client::USER_AGENT,
     control,
+    conventions::key_ids,
     credentials::{SECOND_ACCOUNT, SECRET_ACCESS_KEY},
     error::Error,
     layout::{Cluster, DataDir},
@@ -47,6 +48,12 @@ pub async fn resolve_keys(dir: &DataDir, fault: &mut CallFault) -> Result<Vec<St
         return Ok(warnings);
     }
     let cluster = Cluster::open(dir)?;
+    if cluster.serving.emulates {
+        // Faults see a request after its words have been translated.
+        for key in &mut calls.keys {
+            *key = key_ids::translated(key).unwrap_or(key.clone());
+        }
+    }
     let first = cluster
         .twin_account()
         .unwrap_or(cluster.serving.first_account());

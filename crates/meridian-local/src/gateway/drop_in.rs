@@ -64,7 +64,7 @@ impl Gateway {
         }
         let placeholders = head.extensions.get::<Arc<Placeholders>>()?;
         // local-kms has no health route, so some harnesses wait for this status.
-        if placeholders.leniency == Leniency::Pinned && head.uri.path() == "/" {
+        if placeholders.has_one_account() && head.uri.path() == "/" {
             return Some(plain_response(StatusCode::METHOD_NOT_ALLOWED));
         }
         // A test that has killed one Region of several must not make its container unhealthy.
@@ -103,7 +103,7 @@ pub(super) fn admit(
         );
         return Err(refuse(Error::api(501, "NotImplemented", message)));
     }
-    check_drop_in(&head, &body).map_err(refuse)?;
+    check_drop_in(&head, &body, route::is_own_client(&head.headers)).map_err(refuse)?;
     match client.is_trusted && !front.is_some_and(|it| it.names_issued_key(&head)) {
         true => placeholders.replace(head.clone(), body).map_err(refuse),
         false => Ok(Request::from_parts(head, body)),

@@ -29,6 +29,12 @@ impl Gateway {
             return Ok(self.deliver(request, region, pool).await);
         };
         let caller = route::caller(request.headers(), request.uri());
+        let operation = &operation.to_owned();
+        // Before the faults, which select keys by their ids.
+        let request = match self.emulation.get() {
+            Some(emulation) => Box::pin(emulation.translate(request, region, pool)).await,
+            None => request,
+        };
         let fault = self.call_faults.meet(&Asked {
             service: None,
             operation,
@@ -79,7 +85,10 @@ impl Gateway {
         let operation = route::operation(request.headers()).unwrap_or_default();
         let alias_change = operation.ends_with("Alias").then(|| request.body().clone());
         let (request, meter) = self.mark_stale(request, Some(region));
-        let response = pool.send(request.map(Full::new)).await;
+        let response = match self.emulation.get() {
+            Some(emulation) => Box::pin(self.send_emulated(emulation, request, region, pool)).await,
+            None => pool.send(request.map(Full::new)).await,
+        };
         if let Some(body) = alias_change.filter(|_| response.status().is_success()) {
             self.call_faults.change_alias(region, &body);
         }

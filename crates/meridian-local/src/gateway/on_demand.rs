@@ -60,6 +60,10 @@ impl OnDemand {
         added.map_err(|error| error.explain())
     }
 
+    pub(super) fn is_adding(&self, region: &Region) -> bool {
+        self.unfinished().contains(region)
+    }
+
     fn unfinished(&self) -> MutexGuard<'_, BTreeSet<Region>> {
         self.unfinished
             .lock()

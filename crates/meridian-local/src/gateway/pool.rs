@@ -8,6 +8,7 @@ use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering},
 };
+use tokio::sync::RwLock;
 
 use crate::{
     gateway::{
@@ -15,7 +16,7 @@ use crate::{
         upstream::{Outgoing, SendError, Upstream, prepare},
     },
     health::HealthTable,
-    layout::RegionPlan,
+    layout::{Came, RegionPlan},
     node_key::NodeKey,
 };
 
@@ -28,11 +29,18 @@ pub(super) struct RegionPool {
     region: Region,
     nodes: Vec<Upstream>,
     next: AtomicUsize,
+    traffic: Arc<RwLock<()>>,
+    /// Whether the Region was added after the cluster's first start.
+    pub(super) is_invited: bool,
 }
 
 impl RegionPool {
     /// The pool of `region`'s nodes.
-    pub(super) fn new(region: &RegionPlan, health: &Arc<HealthTable>) -> Self {
+    pub(super) fn new(
+        region: &RegionPlan,
+        health: &Arc<HealthTable>,
+        traffic: &Arc<RwLock<()>>,
+    ) -> Self {
         let upstream = |node: &crate::layout::NodePlan| {
             Upstream::new(
                 NodeKey {
@@ -47,6 +55,8 @@ impl RegionPool {
             region: region.name.clone(),
             nodes: region.nodes.iter().map(upstream).collect(),
             next: AtomicUsize::new(0),
+            traffic: traffic.clone(),
+            is_invited: region.came == Came::Invited,
         }
     }
 
@@ -62,6 +72,7 @@ impl RegionPool {
         &self,
         request: Request<Outgoing>,
     ) -> Result<Response<Body>, Refusal> {
+        let _traffic = self.traffic.read().await;
         let mut request = prepare(request);
         let turn = match request.extensions().get::<Pinned>() {
             Some(Pinned) => 0,

@@ -57,7 +57,10 @@ impl Gateway {
                 .begin(service, &operation, region, caller, &request)
         };
         let pending = is_foreign.then(record).flatten();
-        let sent = self.route_by_scope(request, client, fixed);
+        let sent = async {
+            let request = self.allow_assuming_roles(&operation, request).await;
+            self.route_by_scope(request, client, fixed).await
+        };
         let response = match (&fault, lost) {
             (Some(fault), _) => befall(fault, sent)
                 .await?

@@ -36,6 +36,12 @@ pub(super) enum Refusal {
     /// The same during an outage, which clients must not take for a mistake of their own.
     #[error("cannot add `{region}` to the cluster while a Region is down: {reason}")]
     RegionUnavailable { region: Region, reason: String },
+    /// A client of local-kms's port would otherwise seem to survive the loss of its Region.
+    #[error(
+        "`{down}` is down or has a fault, and this port sends every request to `{pinned}`, so it \
+         cannot fail over; MERIDIAN_SIGNED_REGIONS=1 makes it route by the signed Region"
+    )]
+    CannotFailOver { down: Region, pinned: Region },
     /// The cluster has no data Region.
     #[error("no Region is available for this request")]
     NoRegion,
@@ -66,6 +72,7 @@ impl Refusal {
             Self::NoNode(_)
             | Self::NoAnswer(_)
             | Self::NoRegion
+            | Self::CannotFailOver { .. }
             | Self::RegionUnavailable { .. } => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "ServiceUnavailableException",

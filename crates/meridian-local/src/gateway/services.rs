@@ -55,6 +55,9 @@ impl Gateway {
             may_add_regions: !cluster.serving.is_open() || cluster.serving.emulator.drop_in,
         };
         let front = Front::open(settings, &dir.services(), Box::new(link))?;
+        if cluster.serving.emulates {
+            front.record_endlessly();
+        }
         Ok(Some(self.services.get_or_init(|| front).clone()))
     }
 
@@ -93,24 +96,32 @@ impl Gateway {
         })
     }
 
-    /// Returns the work for a request to the supervisor that concerns the front.
+    /// Returns the work for a request to the supervisor that the gateway serves. It may end with a
+    /// warning.
     pub(crate) fn services_work(
-        &self,
+        self: &Arc<Self>,
         request: &protocol::Request,
-    ) -> Option<BoxFuture<'static, Result<(), String>>> {
-        use protocol::Request::{AwaitServices, CheckServiceKeys, ResetEmulator};
-        if matches!(request, AwaitServices) && self.placeholders.is_some() {
-            return Some(self.restarting.clone().read_owned().map(|_| Ok(())).boxed());
-        }
-        let front = self.services.get()?.clone();
-        Some(match request {
-            CheckServiceKeys { regions } => front.check_keys(regions.clone()),
-            ResetEmulator => front
-                .reset_emulator()
-                .map_err(|error| format!("the cluster is reset, but not the emulator: {error}"))
-                .boxed(),
+    ) -> Option<BoxFuture<'static, Result<Option<String>, String>>> {
+        use protocol::Request::{
+            AwaitServices, CheckServiceKeys, ResetEmulation, ResetEmulator, SaveEmulation,
+        };
+        let is_emulation = self.emulation.get().is_some();
+        let work = match request {
+            SaveEmulation if is_emulation => return Some(self.clone().save_state(false).boxed()),
+            ResetEmulation if is_emulation => return Some(self.clone().restore_state().boxed()),
+            AwaitServices if self.placeholders.is_some() => {
+                self.restarting.clone().read_owned().map(|_| Ok(())).boxed()
+            }
+            CheckServiceKeys { regions } => {
+                self.services.get()?.clone().check_keys(regions.clone())
+            }
+            ResetEmulator => {
+                let reset = self.services.get()?.clone().reset_emulator();
+                reset.map_err(|error| emulator_not_reset(&error)).boxed()
+            }
             _ => return None,
-        })
+        };
+        Some(work.map_ok(|()| None).boxed())
     }
 
     /// Serves a request for one of the cluster's own services through the front.
@@ -248,14 +259,18 @@ impl meridian_services::Cluster for GatewayLink {
         Box::pin(async move {
             let gateway = self.gateway.upgrade().ok_or(io::ErrorKind::NotConnected)?;
             let _held = gateway.restarting.write().await;
-            snapshot::reset_without_emulator(&self.dir)
+            snapshot::reset_without_emulator(&self.dir, &self.dir.snapshot())
                 .await
                 .map_err(io::Error::other)
         })
     }
 }
 
-async fn collect(response: Response<refusal::Body>) -> io::Result<Response<Bytes>> {
+pub(super) fn emulator_not_reset(error: &meridian_services::Error) -> String {
+    format!("the cluster is reset, but not the emulator: {error}")
+}
+
+pub(super) async fn collect(response: Response<refusal::Body>) -> io::Result<Response<Bytes>> {
     let (head, body) = response.into_parts();
     Ok(Response::from_parts(
         head,

@@ -1,15 +1,16 @@
-//! Translates a seed file of local-kms. As there, unknown fields are ignored.
+//! Translates a seed file of local-kms. Unknown fields give a warning.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use kms_crypto::KeyMaterial;
-use kms_types::{KeyId, KeySpec};
+use kms_types::{AliasName, KeyId, KeySpec};
 use serde_json::Value;
 use std::path::Path;
 
 use super::{
-    Seed, SeedKey,
+    Seed, SeedKey, ignored,
     yaml::{self, YamlError, items},
 };
+use crate::conventions::key_ids::fixed_id;
 
 /// Each list under `Keys`, and how the names of its specs begin.
 const LISTS: [(&str, &str, &str); 4] = [
@@ -30,7 +31,10 @@ pub(super) enum LocalKmsError {
     Layout,
     #[error("key `{id:.40}`: {1}", id = .0.escape_debug().to_string())]
     Key(String, KeyProblem),
-    #[error("alias number {0} needs an AliasName, and a TargetKeyId that is a KeyId in this file")]
+    #[error(
+        "alias number {0} needs an AliasName that begins with `alias/`, and a TargetKeyId that is a \
+         KeyId in this file"
+    )]
     Alias(usize),
 }
 
@@ -38,7 +42,8 @@ pub(super) enum LocalKmsError {
 pub(super) enum KeyProblem {
     #[error(
         "KeyId must be a UUID, or `mrk-` and 32 hex digits, because ciphertexts hold it in 16 \
-         bytes; take one from `uuidgen`, and give the key its name under `Aliases`"
+         bytes; take one from `uuidgen`, and give the key its name under `Aliases`, or use \
+         `meridian local emulate`, which translates words"
     )]
     Id,
     #[error("the KeyId is repeated; give each key its own")]
@@ -72,32 +77,44 @@ pub(super) fn is_yaml(path: &Path, text: &str) -> bool {
     matches!(extension.to_str(), Some("yaml" | "yml" | "json")) || text.lines().any(begins_keys)
 }
 
-pub(super) fn parse(source: &str) -> Result<Seed, LocalKmsError> {
+/// With `is_lenient`, an id may be any word, and what local-kms would pass over gives a warning.
+pub(super) fn parse(source: &str, is_lenient: bool) -> Result<Seed, LocalKmsError> {
     let document = yaml::parse(source)?;
+    let entries = entries(&document).ok_or(LocalKmsError::Layout)?;
+    let mut warnings = ignored::fields(source, &document, entries.iter().map(|it| it.1));
+    let mut pass_over = |error: LocalKmsError| {
+        warnings.push(format!("one entry is ignored: {error}"));
+        is_lenient.then_some(()).ok_or(error)
+    };
+    let parse_id = |name: &str| match is_lenient && !name.is_empty() {
+        true => Some(fixed_id(name)),
+        false => name.to_lowercase().parse().ok(),
+    };
     let mut keys: Vec<SeedKey> = Vec::new();
-    for (family, entry) in entries(&document).ok_or(LocalKmsError::Layout)? {
-        let id = text(entry, "keyid").unwrap_or_default();
-        let refused = |problem| LocalKmsError::Key(id.to_owned(), problem);
+    for (family, entry) in entries {
+        let name = text(entry, "keyid").unwrap_or_default();
+        let refused = |problem| LocalKmsError::Key(name.to_owned(), problem);
+        let id = parse_id(name).ok_or_else(|| refused(KeyProblem::Id))?;
         let key = key(id, family, entry).map_err(refused)?;
-        if keys.iter().any(|it| it.id == key.id) {
-            return Err(refused(KeyProblem::Repeated));
+        match keys.iter().any(|it| it.id == key.id) {
+            true => pass_over(refused(KeyProblem::Repeated))?,
+            false => keys.push(key),
         }
-        keys.push(key);
     }
     for (number, alias) in (1..).zip(items(field(&document, "aliases"))) {
         // The target may be an ARN.
-        let target = text(alias, "targetkeyid").and_then(|it| it.rsplit('/').next());
-        let target = target.map(str::to_lowercase);
-        let found = keys
-            .iter_mut()
-            .find(|it| it.id == target)
-            .zip(text(alias, "aliasname"));
-        let (key, name) = found.ok_or(LocalKmsError::Alias(number))?;
-        key.aliases.push(name.to_owned());
+        let target = text(alias, "targetkeyid").and_then(|it| it.rsplit(":key/").next());
+        let target = target.and_then(parse_id).map(|it| it.to_string());
+        let name = text(alias, "aliasname").filter(|it| it.parse::<AliasName>().is_ok());
+        match keys.iter_mut().find(|it| it.id == target).zip(name) {
+            Some((key, name)) => key.aliases.push(name.to_owned()),
+            None => pass_over(LocalKmsError::Alias(number))?,
+        }
     }
     Ok(Seed {
         keys,
         is_local_kms: true,
+        warnings,
     })
 }
 
@@ -119,8 +136,7 @@ fn entries(document: &Value) -> Option<Vec<(&'static str, &Value)>> {
     Some(entries)
 }
 
-fn key(id: &str, family: &str, entry: &Value) -> Result<SeedKey, KeyProblem> {
-    let id: KeyId = id.to_lowercase().parse().map_err(|_| KeyProblem::Id)?;
+fn key(id: KeyId, family: &str, entry: &Value) -> Result<SeedKey, KeyProblem> {
     let constant = |name| text(entry, name).map(str::to_uppercase);
     let pem = text(entry, "privatekeypem");
     let named = constant("keyspec");
@@ -224,7 +240,7 @@ Keys:
 
     fn one(fields: &str) -> Result<SeedKey, LocalKmsError> {
         Ok(
-            parse(&filled(&format!("Keys: [{{KeyId: @id, {fields}}}]")))?
+            parse(&filled(&format!("Keys: [{{KeyId: @id, {fields}}}]")), false)?
                 .keys
                 .remove(0),
         )
@@ -307,8 +323,65 @@ Keys:
             ("Keys:\nkeys:", YamlError::FieldName(2).into()),
             ("Keys:\n---\nx", YamlError::SecondDocument(3).into()),
         ] {
-            assert_eq!(parse(text), Err(error));
+            assert_eq!(parse(text, false), Err(error));
         }
+    }
+
+    fn read(text: &str) -> Result<Seed, crate::error::Error> {
+        let file = tempfile::Builder::new().suffix(".yaml").tempfile().unwrap();
+        std::fs::write(&file, filled(text)).unwrap();
+        Seed::read(file.path())
+    }
+
+    #[test]
+    fn a_field_that_is_ignored_at_any_place_is_named() {
+        let text = format!("{NESTED}Aliases:\n  - AliasName: alias/a\n    TargetKeyId: @id\n");
+        assert_eq!(read(&text).unwrap().warnings, Vec::<String>::new());
+        let lines = Vec::from_iter(text.lines());
+        let mut accepted = 0;
+        for at in 0..=lines.len() {
+            for indent in 0..12 {
+                for name in ["Alias", "Enabled", "Asymmetric"] {
+                    let added = format!("{}{name}: false", " ".repeat(indent));
+                    let changed = [&lines[..at], &[added.as_str()], &lines[at..]]
+                        .concat()
+                        .join("\n");
+                    let Ok(seed) = read(&changed) else { continue };
+                    assert!(
+                        seed.warnings.concat().contains(&format!("`{name}`")),
+                        "{changed}"
+                    );
+                    accepted += 1;
+                }
+            }
+        }
+        assert!(accepted > 20, "{accepted}");
+    }
+
+    #[test]
+    fn a_no_break_space_and_a_file_without_keys_are_named() {
+        for (at, _) in NESTED.match_indices(' ') {
+            let text = format!("{}\u{a0}{}", &NESTED[..at], &NESTED[at + 1..]);
+            let said = match read(&text) {
+                Ok(seed) if seed.keys == read(NESTED).unwrap().keys => continue,
+                Ok(seed) => seed.warnings.concat(),
+                Err(error) => error.to_string(),
+            };
+            assert!(said.contains("no-break space"), "{text}: {said}");
+        }
+        for text in ["", "# none\n", "Keys:\n"] {
+            assert!(read(text).unwrap().warnings[0].ends_with("has no keys"));
+        }
+    }
+
+    #[test]
+    fn an_emulator_takes_words_and_passes_over_what_local_kms_does() {
+        let text = "Keys: [{KeyId: a/b, BackingKeys: [@hex]}, {KeyId: a/b, BackingKeys: [@old]}]\n\
+            Aliases: [{AliasName: b, TargetKeyId: a/b}, {AliasName: alias/aws/ssm, TargetKeyId: a/b}]";
+        let seed = parse(&filled(text), true).unwrap();
+        assert_eq!((seed.keys.len(), seed.warnings.len()), (1, 2));
+        assert_eq!(seed.keys[0].id, Some(fixed_id("a/b").to_string()));
+        assert_eq!(seed.keys[0].aliases, ["alias/aws/ssm"]);
     }
 
     #[test]

@@ -1,0 +1,86 @@
+//! Finds what a seed file has that takes no effect, although its author meant it to.
+
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+use super::yaml::items;
+
+const FILE_FIELDS: [&str; 3] = ["keys", "aliases", "version"];
+const ALIAS_FIELDS: [&str; 2] = ["aliasname", "targetkeyid"];
+const KEY_FIELDS: [&str; 10] = [
+    "metadata",
+    "material",
+    "keyid",
+    "keyspec",
+    "keyusage",
+    "origin",
+    "description",
+    "backingkeys",
+    "privatekeypem",
+    "nextkeyrotation",
+];
+/// Anything longer may be key material.
+const MAX_NAME_BYTES: usize = 40;
+const MAX_WARNINGS: usize = 20;
+
+/// Returns a warning for each name of a field that a seed of local-kms does not have at its place.
+pub(super) fn fields<'a>(
+    source: &str,
+    document: &'a Value,
+    keys: impl Iterator<Item = &'a Value>,
+) -> Vec<String> {
+    let aliases = document.get("aliases").map(items).unwrap_or_default();
+    let key_parts = keys.flat_map(|key| [Some(key), key.get("metadata"), key.get("material")]);
+    let places = [(document, &FILE_FIELDS[..])]
+        .into_iter()
+        .chain(aliases.iter().map(|it| (it, &ALIAS_FIELDS[..])))
+        .chain(key_parts.flatten().map(|it| (it, &KEY_FIELDS[..])));
+    let unknown = places.flat_map(|(value, known)| {
+        let names = value.as_object().into_iter().flat_map(|it| it.keys());
+        names.filter(|name| !known.contains(&name.as_str()))
+    });
+    // The parser has turned the names into lower case.
+    let lower = source.to_ascii_lowercase();
+    let spelling = |name: &'a str| {
+        let start = [":", "\"", "'"]
+            .iter()
+            .find_map(|end| lower.find(&format!("{name}{end}")));
+        start
+            .and_then(|it| source.get(it..it + name.len()))
+            .unwrap_or(name)
+            .to_owned()
+    };
+    let unknown = BTreeSet::from_iter(unknown).into_iter().take(MAX_WARNINGS);
+    unknown
+        .map(|name| {
+            let shown = if name.len() > MAX_NAME_BYTES {
+                "...".to_owned()
+            } else {
+                spelling(name)
+            };
+            format!(
+                "the field `{}` is ignored; check its name and its indentation",
+                shown.escape_debug()
+            )
+        })
+        .collect()
+}
+
+/// Names the first character that looks like a space or like nothing, as text from a web page has.
+pub(super) fn odd_space(source: &str) -> Option<String> {
+    (1..).zip(source.lines()).find_map(|(number, line)| {
+        let is_odd = |it: &char| {
+            it.is_whitespace() && !it.is_ascii() || matches!(it, '\u{200b}' | '\u{feff}')
+        };
+        let found = line.chars().find(is_odd)?;
+        let name = if found == '\u{a0}' {
+            "a no-break space"
+        } else {
+            "an unusual space"
+        };
+        Some(format!(
+            "line {number} has {name} (U+{:04X}), which must be a plain one",
+            u32::from(found)
+        ))
+    })
+}

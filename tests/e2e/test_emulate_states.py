@@ -1,0 +1,222 @@
+"""Resets and restarts of `meridian local emulate`, in drawn sequences that a model of its keys judges."""
+
+import concurrent.futures
+import contextlib
+import datetime
+import json
+import random
+import subprocess
+import threading
+import time
+
+import pytest
+import urllib3
+from botocore.exceptions import BotoCoreError, ClientError
+
+from compat.stored import archive
+from compat.stored import emulation as stored
+from compat.stored.clock import Clock
+from harness import network, services, settings
+from harness.cluster import wait_until
+from harness.emulation import TOKEN, Emulation, caller, key_ids, round_trip
+from harness.emulator_projects import KEY_ID, SEED
+from harness.services import FAR, HOME
+
+pytestmark = pytest.mark.slow
+
+KEYS_HOOK = f"""
+import boto3
+home, far = (boto3.client("kms", region) for region in ("{HOME}", "{FAR}"))
+word = home.create_key(MultiRegion=True, Tags=[{{"TagKey": "_custom_id_", "TagValue": "mrk-orders"}}])["KeyMetadata"]
+assert home.replicate_key(KeyId="mrk-orders", ReplicaRegion="{FAR}")["ReplicaKeyMetadata"]["KeyId"] == word["KeyId"]
+far.create_alias(AliasName="alias/drawn", TargetKeyId=far.create_key()["KeyMetadata"]["KeyId"])
+"""
+SERVICES_HOOK = """
+boto3.client("s3").create_bucket(Bucket="hook")
+boto3.client("s3").put_object(Bucket="hook", Key="a", Body=b"kept", ServerSideEncryption="aws:kms")
+boto3.client("secretsmanager").create_secret(Name="hook", SecretString="kept")
+"""
+A_DAY = datetime.timedelta(days=1)
+VARIABLES = {"MERIDIAN_CONTROL_TOKEN": TOKEN, "MERIDIAN_REGIONS": HOME}
+
+
+@pytest.fixture
+def emulator(request, tmp_path):
+    """Comes before `emulation`, whose network does not reach a package index."""
+    return request.param and (request.param, services.emulator_command(request.param, tmp_path))
+
+
+@pytest.fixture
+def emulation(binary, tmp_path):
+    with network.isolated(tmp_path):
+        yield Emulation(tmp_path)
+
+
+def buckets(port=4566):
+    return {it["Name"] for it in caller(port)("s3").list_buckets()["Buckets"]}
+
+
+@pytest.mark.parametrize("emulator", [None, "moto", pytest.param("ministack", marks=pytest.mark.full)], indirect=True)
+def test_each_reset_returns_to_its_own_state(emulator, emulation):
+    draw = random.Random(settings.SEED)
+    emulation.write("init/ready.d/1.py", KEYS_HOOK + (SERVICES_HOOK if emulator else ""))
+    variables = VARIABLES | ({"MERIDIAN_EMULATOR": emulator[1]} if emulator else {})
+    client = caller()
+
+    def state():
+        return {it: key_ids(client("kms", it)) for it in (HOME, FAR)}, buckets() if emulator else set()
+
+    with emulation.ready(**variables):
+        assert "failed" not in emulation.log()
+        saved, first = state(), {HOME: [], FAR: []}
+        assert len(saved[0][FAR]) == 2
+        steps = ["reset", "snapshot", "fault"] + ["emulator's reset"] * bool(emulator)
+        drawn = draw.choices(steps, k=settings.rounds("emulate_resets", 2, 25))
+        for number, step in enumerate(["reset", *steps[3:], "reset", *drawn, "snapshot", "reset"]):
+            print(step)
+            region = draw.choice([HOME, FAR])
+            client("kms", region).create_key()
+            if emulator:
+                client("s3").create_bucket(Bucket=f"bucket-{number}")
+            if step == "snapshot":
+                saved = state()
+                assert emulation.control("POST", "snapshot") == {"saved": True}
+                assert state() == saved
+                first = saved[0]
+            elif step == "emulator's reset":
+                path = "moto-api" if emulator[0] == "moto" else "_ministack"
+                assert urllib3.request("POST", f"http://127.0.0.1:4566/{path}/reset").status == 200
+                assert state() == (first, set())
+            else:
+                if step == "fault":
+                    emulation.kill(region)
+                assert emulation.control("POST", "reset") == {"reset": True}
+                assert state() == saved
+                if "hook" in saved[1]:
+                    assert client("s3").get_object(Bucket="hook", Key="a")["Body"].read() == b"kept"
+                    assert client("secretsmanager").get_secret_value(SecretId="hook")["SecretString"] == "kept"
+
+
+def test_no_request_fails_during_the_snapshots(emulation):
+    emulation.write("init/ready.d/1.sh", "sleep 1")
+    is_over = threading.Event()
+
+    def work():
+        kms, count = caller(8080)("kms"), 0
+        while not is_over.is_set():
+            round_trip(kms, "alias/orders")
+            assert urllib3.request("GET", "http://127.0.0.1:4566/_localstack/health", retries=False).status == 200
+            count += 1
+        return count
+
+    seed = emulation.write("seed.yaml", SEED)
+    with emulation.starting(KMS_SEED_PATH=seed, **VARIABLES), concurrent.futures.ThreadPoolExecutor(1) as pool:
+        try:
+            wait_until(lambda: "running" in emulation.log(), "the hook runs")
+            worker = pool.submit(work)
+            wait_until(lambda: "\nReady.\n" in emulation.log(), "it is ready")
+            emulation.control("POST", "snapshot")
+            emulation.control("POST", "reset")
+        finally:
+            is_over.set()
+        assert worker.result() > 0
+
+
+@pytest.mark.full
+def test_the_start_keeps_what_an_emulator_at_a_url_has(binary, tmp_path):
+    services.install("moto")
+    with network.isolated(tmp_path), contextlib.closing(services.EmulatorProcess("moto", tmp_path)) as moto:
+        wait_until(moto.is_listening, "moto listens")
+        caller(moto.port)("s3").create_bucket(Bucket="before")
+        with Emulation(tmp_path).ready(MERIDIAN_EMULATOR=moto.url):
+            assert buckets(moto.port) == {"before"}
+
+
+@pytest.mark.parametrize("emulator", [None, pytest.param("moto", marks=pytest.mark.full)], indirect=True)
+def test_hooks_repeat_themselves_without_effect_and_no_reset_loses_an_earlier_key(emulator, emulation, binary):
+    emulation.write("init/ready.d/1.py", KEYS_HOOK + (SERVICES_HOOK if emulator else ""))
+    variables = VARIABLES | {"MERIDIAN_PERSIST": "volume", "KMS_SEED_PATH": emulation.write("seed.yaml", SEED)}
+    variables |= {"MERIDIAN_EMULATOR": emulator[1]} if emulator else {}
+    home, far = caller()("kms"), caller()("kms", FAR)
+    with emulation.ready("--data-dir", "link", **variables):
+        own = home.create_key()["KeyMetadata"]["KeyId"]
+        names = [(home, "mrk-orders"), (far, "alias/drawn"), (home, own)]
+        before = [round_trip(kms, name) for kms, name in names], key_ids(home)
+        caller(8080)("kms").schedule_key_deletion(KeyId=KEY_ID)
+        with emulation.starting(**variables, GATEWAY_LISTEN=4567, PORT=8081, MERIDIAN_CONTROL_PORT=7598) as second:
+            assert second.wait(60) == 1
+    with emulation.ready("--data-dir", "link", **variables):
+        assert "failed" not in emulation.log()
+        subprocess.run([binary, "local", "reset", "--data-dir", emulation.home / "link", "--confirm=link"], check=True)
+        if emulator:
+            assert caller()("s3").get_object(Bucket="hook", Key="a")["Body"].read() == b"kept"
+            assert urllib3.request("POST", "http://127.0.0.1:4566/moto-api/reset").status == 200
+        assert ([round_trip(kms, name) for kms, name in names], key_ids(home)) == before
+        with services.fails("AlreadyExistsException"):
+            far.create_alias(AliasName="alias/drawn", TargetKeyId=before[0][1])
+
+
+@pytest.mark.parametrize("path", sorted(archive.DATA.glob(f"*-{stored.KIND}.tar.xz")), ids=lambda it: it.name)
+def test_the_directory_of_an_earlier_release_opens_whole(emulation, path):
+    archive.unpack(path, emulation.home)
+    manifest = json.loads((emulation.home / stored.MANIFEST).read_text())
+    clock = Clock.starting_at(datetime.datetime.fromisoformat(manifest["written_at"]) + A_DAY, emulation.home)
+    with emulation.ready(MERIDIAN_PERSIST=stored.VOLUME, **clock.environment):
+        for region in stored.REGIONS:
+            kms, recorded = caller()("kms", region), manifest["regions"][region]
+            assert key_ids(kms) == recorded["keys"]
+            ciphertext = bytes.fromhex(recorded["ciphertext"])
+            assert kms.decrypt(KeyId=stored.WORDS[0], CiphertextBlob=ciphertext)["Plaintext"] == b"kept"
+
+
+class Workload(threading.Thread):
+    """Creates keys in drawn Regions, and notes those that no reset may have discarded."""
+
+    def __init__(self, emulation, draw, regions):
+        super().__init__()
+        self.emulation, self.draw, self.regions = emulation, draw, regions
+        self.kept, self.recent = [], []
+
+    def run(self):
+        # The kill ends the work, with any of these errors.
+        with contextlib.suppress(BotoCoreError, ClientError, urllib3.exceptions.HTTPError, AssertionError):
+            while True:
+                self.step(self.draw.choices(["key", "reset", "snapshot"], [12, 1, 1])[0])
+
+    def step(self, step):
+        if step == "key":
+            region = self.draw.choice(self.regions)
+            kms = caller()("kms", region)
+            self.recent.append((region, kms.create_key()["KeyMetadata"]["KeyId"], None))
+            ciphertext = kms.encrypt(KeyId=self.recent[-1][1], Plaintext=b"kept")["CiphertextBlob"]
+            self.recent[-1] = (*self.recent[-1][:2], ciphertext)
+        elif step == "reset":
+            self.recent = []
+            self.emulation.control("POST", step)
+        else:
+            self.emulation.control("POST", step)
+            self.kept, self.recent = self.kept + self.recent, []
+
+
+def test_every_acknowledged_key_outlasts_a_kill_at_any_moment(emulation):
+    draw = random.Random(settings.SEED)
+    variables = VARIABLES | {"MERIDIAN_PERSIST": "volume"}
+    others = ["eu-west-1", "us-west-2", "sa-east-1", "eu-north-1"]
+    keys, kills = [], settings.rounds("emulate_kills", 3, 20)
+    for number in range(kills + 1):
+        with emulation.starting(**variables):
+            time.sleep(draw.uniform(0, 1.5) ** 3 / 2)
+        with emulation.ready(**variables):
+            assert "warning" not in emulation.log()
+            for region, key, ciphertext in keys:
+                kms = caller()("kms", region)
+                assert kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] if ciphertext else round_trip(kms, key)
+            workload = Workload(emulation, random.Random(draw.random()), [HOME, *others[: 1 + number // 5]])
+            workload.step("key")
+            workload.step("snapshot")
+            workload.start()
+            time.sleep(draw.uniform(0, 4) * (number < kills))
+            assert workload.is_alive()
+        workload.join()
+        keys += workload.kept + workload.recent
+    assert len(keys) > kills
