@@ -80,6 +80,10 @@ def test_the_port_of_local_kms_does_not_seem_to_fail_over(emulation):
                     client("kms", region).list_keys()
             emulation.control("DELETE", "faults")
             round_trip(client("kms"), "alias/orders")
+        emulation.control("POST", "faults", fault="fail-calls", region=HOME, error="ThrottlingException", times=1)
+        with fails("ThrottlingException"):
+            client("kms").list_keys()
+        round_trip(client("kms"), "alias/orders")
 
 
 def test_old_hooks_run_and_what_is_ignored_is_named_without_its_value(emulation):

@@ -32,8 +32,10 @@ assert home.replicate_key(KeyId="mrk-orders", ReplicaRegion="{FAR}")["ReplicaKey
 far.create_alias(AliasName="alias/drawn", TargetKeyId=far.create_key()["KeyMetadata"]["KeyId"])
 """
 SERVICES_HOOK = """
+import io
 boto3.client("s3").create_bucket(Bucket="hook")
 boto3.client("s3").put_object(Bucket="hook", Key="a", Body=b"kept", ServerSideEncryption="aws:kms")
+boto3.client("s3").upload_fileobj(io.BytesIO(bytes(9 << 20)), "hook", "in-parts")
 boto3.client("secretsmanager").create_secret(Name="hook", SecretString="kept")
 """
 A_DAY = datetime.timedelta(days=1)
@@ -146,7 +148,7 @@ def test_hooks_repeat_themselves_without_effect_and_no_reset_loses_an_earlier_ke
         with emulation.starting(**variables, GATEWAY_LISTEN=4567, PORT=8081, MERIDIAN_CONTROL_PORT=7598) as second:
             assert second.wait(60) == 1
     with emulation.ready("--data-dir", "link", **variables):
-        assert "failed" not in emulation.log()
+        assert "failed" not in emulation.log() and "alias/drawn keeps the key" in emulation.log()
         subprocess.run([binary, "local", "reset", "--data-dir", emulation.home / "link", "--confirm=link"], check=True)
         if emulator:
             assert caller()("s3").get_object(Bucket="hook", Key="a")["Body"].read() == b"kept"
@@ -167,6 +169,30 @@ def test_the_directory_of_an_earlier_release_opens_whole(emulation, path):
             assert key_ids(kms) == recorded["keys"]
             ciphertext = bytes.fromhex(recorded["ciphertext"])
             assert kms.decrypt(KeyId=stored.WORDS[0], CiphertextBlob=ciphertext)["Plaintext"] == b"kept"
+
+
+def test_what_has_become_of_a_seeds_keys_never_ends_a_later_start(emulation, binary):
+    seed, other = emulation.write("seed.yaml", SEED), SEED.replace(KEY_ID, "other")
+    variables = VARIABLES | {"MERIDIAN_PERSIST": "volume", "KMS_SEED_PATH": seed}
+    with emulation.ready(**variables):
+        key = round_trip(caller(8080)("kms"), "alias/orders")
+    with emulation.ready(**variables, KMS_ACCOUNT_ID="4" * 12):
+        assert "in another account" in emulation.log()
+    seed.write_text(other)
+    with emulation.ready(**variables) as process:
+        assert "names another key" in emulation.log() and round_trip(caller(8080)("kms"), "alias/orders") == key
+        wipe = ["local", "down", "--wipe", "--confirm=meridian", "--data-dir", emulation.home / "volume/meridian"]
+        subprocess.run([binary, *wipe], check=True)
+        process.wait(60)
+    emulation.write("volume/meridian/supervisor.lock", "")
+    with emulation.ready(**variables):
+        assert round_trip(caller(8080)("kms"), "alias/orders") != key
+
+
+def test_a_reset_fails_if_the_state_at_the_end_of_the_hooks_was_not_saved(emulation, binary):
+    emulation.write("init/ready.d/1.sh", f"{binary} local kill {HOME}")
+    with emulation.ready(**VARIABLES):
+        assert "no snapshot" in emulation.control("POST", "reset", 409)["error"]
 
 
 class Workload(threading.Thread):
@@ -198,9 +224,10 @@ class Workload(threading.Thread):
             self.kept, self.recent = self.kept + self.recent, []
 
 
-def test_every_acknowledged_key_outlasts_a_kill_at_any_moment(emulation):
+@pytest.mark.parametrize("emulator", [None, pytest.param("ministack", marks=pytest.mark.full)], indirect=True)
+def test_every_acknowledged_key_outlasts_a_kill_at_any_moment(emulator, emulation):
     draw = random.Random(settings.SEED)
-    variables = VARIABLES | {"MERIDIAN_PERSIST": "volume"}
+    variables = VARIABLES | {"MERIDIAN_PERSIST": "volume"} | ({"MERIDIAN_EMULATOR": emulator[1]} if emulator else {})
     others = ["eu-west-1", "us-west-2", "sa-east-1", "eu-north-1"]
     keys, kills = [], settings.rounds("emulate_kills", 3, 20)
     for number in range(kills + 1):
@@ -208,6 +235,7 @@ def test_every_acknowledged_key_outlasts_a_kill_at_any_moment(emulation):
             time.sleep(draw.uniform(0, 1.5) ** 3 / 2)
         with emulation.ready(**variables):
             assert "warning" not in emulation.log()
+            emulation.control("POST", "reset")
             for region, key, ciphertext in keys:
                 kms = caller()("kms", region)
                 assert kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] if ciphertext else round_trip(kms, key)

@@ -286,9 +286,9 @@ pub fn wipe(dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
 
 /// Regions that were made and never let in.
 fn unfinished(dir: &DataDir) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir.root()).into_iter().flatten().flatten();
-    let named = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<Region>().ok());
-    named
+    dir.region_directories()
+        .unwrap_or_default()
+        .into_iter()
         .filter(|region| dir.prepared(region).exists())
         .map(|region| dir.region(&region))
         .collect()

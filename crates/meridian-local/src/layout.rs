@@ -444,6 +444,16 @@ impl DataDir {
         self.0.join("snapshot.ready")
     }
 
+    /// Returns the Regions that have files here, whether or not the cluster has them.
+    pub(crate) fn region_directories(&self) -> Result<Vec<Region>, Error> {
+        let entries = fs::read_dir(&self.0)
+            .map_err(io_error("read", &self.0))?
+            .flatten();
+        Ok(entries
+            .filter_map(|it| it.file_name().to_str()?.parse().ok())
+            .collect())
+    }
+
     /// Names the snapshot to which a persistent cluster is being reset.
     pub fn unfinished_reset(&self) -> PathBuf {
         self.0.join("reset.partial")

@@ -87,6 +87,8 @@ impl Persistence {
 
 /// Creates the cluster under another name first, so that it is whole or absent.
 fn create(dir: &DataDir, spec: &ClusterSpec) -> Result<(), Error> {
+    // Whoever has looked whether a wiped cluster runs may have left this.
+    let _ = fs::remove_file(dir.lock_file());
     if fs::read_dir(dir.root()).is_ok_and(|mut it| it.next().is_some()) {
         return Err(ClusterError::NotPersistent(dir.root().to_owned()).into());
     }
@@ -98,12 +100,12 @@ fn create(dir: &DataDir, spec: &ClusterSpec) -> Result<(), Error> {
 }
 
 fn unfinished_regions(dir: &DataDir, cluster: &Cluster) -> Result<Vec<Region>, Error> {
-    let entries = fs::read_dir(dir.root()).map_err(io_error("read", dir.root()))?;
-    let named = entries
-        .flatten()
-        .filter_map(|it| it.file_name().to_str()?.parse::<Region>().ok());
     let mut unfinished = Vec::new();
-    for region in named.filter(|it| cluster.region(it).is_none()) {
+    for region in dir
+        .region_directories()?
+        .into_iter()
+        .filter(|it| cluster.region(it).is_none())
+    {
         if dir.prepared(&region).exists() {
             unfinished.push(region);
         } else if !dir.node(&NodeKey::new(&region, 1)).join("data").exists() {

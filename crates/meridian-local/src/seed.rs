@@ -165,13 +165,36 @@ impl Seed {
         cluster: &Cluster,
     ) -> Result<(), Error> {
         for key in &self.keys {
-            key.make(key_id, dir, cluster).await?;
+            match key.make(key_id, dir, cluster).await {
+                // Since then, the user may have deleted the key, locked it or changed the account.
+                Err(Error::Seed(SeedError::Call { name, error }))
+                    if error.status == 400 && key.has_persisted(dir) =>
+                {
+                    kms_os::say_err!(
+                        "meridian: warning: an earlier start has seeded the key {name}, and this one cannot \
+                         complete it; it may be deleted or in another account ({error}); {REMEDY}"
+                    );
+                }
+                made => made?,
+            }
         }
         Ok(())
     }
 }
 
 impl SeedKey {
+    fn has_persisted(&self, dir: &DataDir) -> bool {
+        // Without an id, the record's name is not known, and any record must do.
+        let ending = format!("{}.json", self.id.as_deref().unwrap_or_default());
+        let mut records = std::fs::read_dir(dir.aws()).into_iter().flatten().flatten();
+        dir.persistence_marker().exists()
+            && records.any(|it| {
+                it.file_name()
+                    .to_str()
+                    .is_some_and(|it| it.starts_with("seed-") && it.ends_with(&ending))
+            })
+    }
+
     async fn make(&self, key_id: &str, dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
         let first = || {
             cluster

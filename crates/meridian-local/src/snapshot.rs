@@ -74,12 +74,11 @@ pub(crate) fn finish_reset(dir: &DataDir) -> Result<(), Error> {
     let saved_dir = DataDir::new(&dir.root().join(name.as_str()))?;
     let saved = Cluster::open(&saved_dir)?;
     let mut cluster = Cluster::open(dir)?;
-    for region in cluster
-        .regions
-        .iter()
-        .filter(|it| !saved.regions.contains(it))
-    {
-        remove(&dir.region(&region.name))?;
+    // A Region leaves `cluster.json` before its files go.
+    for region in dir.region_directories()? {
+        if saved.region(&region).is_none() && !dir.prepared(&region).exists() {
+            remove(&dir.region(&region))?;
+        }
     }
     copy_regions(&saved, &saved_dir, dir)?;
     cluster.regions = saved.regions;

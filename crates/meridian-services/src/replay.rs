@@ -85,8 +85,13 @@ impl Front {
         })
     }
 
-    /// Returns to a checkpoint. The result counts its requests that the emulator has refused now.
-    pub fn restore(self: Arc<Self>, checkpoint: &Checkpoint) -> BoxFuture<'_, Result<usize>> {
+    /// A function has its event and its variables from the emulator, and so the ids drawn anew.
+    pub(crate) fn with_first_ids(&self, text: &[u8]) -> Vec<u8> {
+        translated(text, &lock(&self.emulator.replay).from_emulator)
+    }
+
+    /// Returns to a checkpoint. The result names its requests that the emulator has refused now.
+    pub fn restore(self: Arc<Self>, checkpoint: &Checkpoint) -> BoxFuture<'_, Result<Vec<String>>> {
         Box::pin(async move {
             let is_endless = std::mem::take(&mut *lock(&self.emulator.replay)).is_endless;
             let refused = self.repeat_all(checkpoint).await;
@@ -100,10 +105,10 @@ impl Front {
         })
     }
 
-    async fn repeat_all(self: &Arc<Self>, checkpoint: &Checkpoint) -> Result<usize> {
+    async fn repeat_all(self: &Arc<Self>, checkpoint: &Checkpoint) -> Result<Vec<String>> {
         self.clone().reset_emulator().await?;
         let mut known = HashSet::new();
-        let mut refused = 0;
+        let mut refused = Vec::new();
         for (request, first) in &checkpoint.exchanges {
             known.extend(
                 words(request.uri().to_string().as_bytes())
@@ -111,7 +116,14 @@ impl Front {
                     .map(<[u8]>::to_vec),
             );
             let again = self.emulator.repeat(request, first).await?;
-            refused += usize::from(first.status().is_success() && !again.status().is_success());
+            if first.status().is_success() && !again.status().is_success() {
+                let target = request.headers().text("x-amz-target");
+                refused.push(format!(
+                    "{} {}",
+                    request.method(),
+                    target.unwrap_or(request.uri().path())
+                ));
+            }
             let mut replay = lock(&self.emulator.replay);
             replay.learn(first.body(), again.body(), &mut known);
             for (name, value) in first.headers() {
@@ -271,11 +283,15 @@ impl Replay {
             return;
         }
         let old_words: HashSet<_> = words(first).collect();
+        // moto's upload ids vary in length. That does no harm, since requests have them in the URL.
+        let is_upload = old_words.contains(&b"UploadId"[..]);
         for (old, new) in words(first).zip(words(again)) {
             let is_drawn = is_id(old) && !known.contains(new) && !old_words.contains(new);
-            if is_drawn && old.len() == new.len() && known.insert(old.to_vec()) {
+            let has_same_length = old.len() == new.len();
+            if is_drawn && (has_same_length || is_upload) && known.insert(old.to_vec()) {
                 self.to_emulator.insert(old.to_vec(), new.to_vec());
-                self.from_emulator.insert(new.to_vec(), old.to_vec());
+                self.from_emulator
+                    .extend(has_same_length.then(|| (new.to_vec(), old.to_vec())));
             }
         }
     }
@@ -343,6 +359,20 @@ mod tests {
         assert_eq!(
             translated(b"secret%3Adb-AbCdEf&a=%", &replay.to_emulator),
             b"secret%3Adb-UvWxYz&a=%"
+        );
+    }
+
+    #[test]
+    fn the_id_of_an_upload_is_translated_whatever_its_length() {
+        let mut replay = Replay::default();
+        replay.learn(
+            b"<UploadId>aaaaaaaa</UploadId>",
+            b"<UploadId>bbbbbbbbb</UploadId>",
+            &mut HashSet::new(),
+        );
+        assert_eq!(
+            translated(b"?uploadId=aaaaaaaa", &replay.to_emulator),
+            b"?uploadId=bbbbbbbbb"
         );
     }
 

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Asked, CallFault, Moment, Outcome, Selection};
+use super::{Asked, CallFault, Moment, Outcome};
 use crate::{
     fault_meter::{FaultId, FaultMeter},
     links::Share,
@@ -106,15 +106,24 @@ impl CallFaults {
             .collect()
     }
 
-    /// Whether a fault selects the KMS requests to `region`, but not those to `other`.
-    pub(crate) fn tells_apart(&self, region: &Region, other: &Region) -> bool {
+    /// Whether a fault selects KMS requests to `region`, but not those to `other`. With `is_outage`,
+    /// it must select them all.
+    pub(crate) fn tells_apart(&self, region: &Region, other: &Region, is_outage: bool) -> bool {
+        let whole = |region| Asked {
+            region: Some(region),
+            ..Asked::default()
+        };
         self.has_any.load(Relaxed)
             && self.entries().iter().any(|Entry { fault, .. }| {
-                let Selection {
-                    services, regions, ..
-                } = &fault.calls;
-                let is_for_kms = services.is_empty() || services.iter().any(|it| it == "kms");
-                is_for_kms && regions.contains(region) && !regions.contains(other)
+                let selects_all = fault.calls.has(&whole(region))
+                    && fault.share_ppm == Share::ALL.ppm
+                    && fault.times.or(fault.skip).is_none()
+                    && !matches!(
+                        fault.outcome,
+                        Outcome::Delay { .. } | Outcome::EventualConsistency { .. }
+                    );
+                let regions = &fault.calls.regions;
+                regions.contains(region) && !regions.contains(other) && (selects_all || !is_outage)
             })
     }
 

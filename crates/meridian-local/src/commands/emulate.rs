@@ -2,7 +2,7 @@
 
 use clap::Args;
 use kms_os::{platform::mounts::mount_points, say, say_err, system::OsEntropy};
-use kms_types::AccountId;
+use kms_types::{AccountId, Region};
 use meridian_runner::Environment;
 use meridian_services::{Leniency, Placeholders};
 use std::{
@@ -22,7 +22,7 @@ use crate::{
     control_api::{self, Access},
     conventions::{
         EmulationPlan, EmulatorStatus, Hook, HookRunner, HookStage, INIT_DIR, describe_ports,
-        find_hooks, find_old_hooks,
+        find_hooks, find_old_hooks, skipped_scripts,
     },
     credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
     emulator::keep_through_resets,
@@ -37,7 +37,7 @@ use crate::{
     regions::add_if_missing,
     running::{self, Running},
     seed::Seed,
-    snapshot::lock_layout,
+    snapshot::{self, lock_layout},
     spec::ClusterSpec,
     supervisor::Restart,
 };
@@ -79,7 +79,8 @@ pub struct EmulateArgs {
 
 pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
     let variable = |name: &str| Some(env::var_os(name)?.to_string_lossy().into_owned());
-    let mut found = find_hooks(args.init_dir.as_deref().unwrap_or(Path::new(INIT_DIR)))?;
+    let init_dir = args.init_dir.as_deref().unwrap_or(Path::new(INIT_DIR));
+    let mut found = find_hooks(init_dir)?;
     let mounts = mount_points();
     let is_in_use = |path: &Path| {
         let mut entries = WalkDir::new(path).into_iter().flatten();
@@ -101,6 +102,7 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
     let mut signals = Signals::new(Hangup::Stops)?;
     Access::chosen_token()?;
     check_ports(&plan, address)?;
+    plan.warnings.extend(skipped_scripts(init_dir, &found));
     // Outside a container, `/data` has nothing to do with an emulator.
     if args.drop_in_remote {
         plan.warnings.extend(plan.ignored_mounts(is_in_use));
@@ -130,8 +132,16 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
             args.data_dir
                 .iter()
                 .try_for_each(|it| persistence.link_from(it))?;
-            plan.regions
-                .splice(..0, persistence.unfinished_regions.clone());
+            if let Some(first) = cluster
+                .regions
+                .first()
+                .filter(|it| Some(&it.name) != plan.regions.first())
+            {
+                say_err!(
+                    "meridian: warning: {} stays the first Region, as in the first start with MERIDIAN_PERSIST",
+                    first.name
+                );
+            }
             (persistence.dir.clone(), cluster, Some(persistence))
         }
         None => {
@@ -152,9 +162,12 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
     warn_if_trusting(&cluster);
     let hooks = hook_runner(args, &plan, found, &dir, &cluster);
 
+    let unfinished = persistence
+        .as_ref()
+        .map_or(&[][..], |it| &it.unfinished_regions);
     let mut running = None;
     let result = tokio::select! {
-    result = serve(&plan, &hooks, (&dir, cluster), &mut running) => result,
+    result = serve(&plan, &hooks, (&dir, cluster), unfinished, &mut running) => result,
     () = signals.any() => Ok(()),
     };
     if let Some(running) = running {
@@ -176,6 +189,7 @@ async fn serve(
     plan: &EmulationPlan,
     hooks: &HookRunner,
     (dir, cluster): (&DataDir, Cluster),
+    unfinished: &[Region],
     slot: &mut Option<Running>,
 ) -> Result<(), Error> {
     let seed = plan
@@ -206,10 +220,7 @@ async fn serve(
     }
     running.serves(START_TIMEOUT, |_| {}).await?;
     identities::everywhere(dir, &cluster, START_TIMEOUT).await?;
-    for region in &plan.regions {
-        let _lock = lock_layout(dir).await?;
-        add_if_missing(dir, region).await?;
-    }
+    add_regions(plan, unfinished, dir, &cluster).await?;
 
     if let Some(seed) = seed {
         let (account, region) = (&local_kms.key_id, &local_kms.region);
@@ -244,6 +255,30 @@ async fn serve(
     hooks.status.note_completed(HookStage::Ready);
     say!("Ready.");
     running.stopping().cancelled().await;
+    Ok(())
+}
+
+/// Adds what a persistent cluster lacks. The keys of its other Regions must stay reachable if one
+/// that nobody asks for any more cannot be completed.
+async fn add_regions(
+    plan: &EmulationPlan,
+    unfinished: &[Region],
+    dir: &DataDir,
+    cluster: &Cluster,
+) -> Result<(), Error> {
+    for region in unfinished.iter().chain(&plan.regions) {
+        let _lock = lock_layout(dir).await?;
+        match add_if_missing(dir, region).await {
+            Err(error) if !plan.regions.contains(region) => {
+                say_err!("meridian: warning: {}", error.explain())
+            }
+            added => added?,
+        }
+    }
+    // The first snapshot may count on the vote of a Region whose files it lacks.
+    if snapshot::exists(dir) && Cluster::open(dir)?.regions != cluster.regions {
+        snapshot::save(dir).await?;
+    }
     Ok(())
 }
 
@@ -283,7 +318,7 @@ fn hook_runner(
     cluster: &Cluster,
 ) -> HookRunner {
     let endpoint = cluster.endpoint();
-    let region = cluster.regions.first().map_or("", |it| it.name.as_str());
+    let region = plan.regions.first().map_or("", Region::as_str);
     let mut environment = Environment::new(&endpoint, region, (ACCESS_KEY_ID, SECRET_ACCESS_KEY));
     environment.add_services(&crate::ENDPOINT_VARIABLES, &endpoint);
     environment.set(DATA_DIR_VARIABLE, &dir.root().to_string_lossy());

@@ -14,7 +14,7 @@ use std::{
 };
 use tempfile::NamedTempFile;
 use tokio::process::{Child, Command};
-use walkdir::WalkDir;
+use walkdir::{DirEntry, WalkDir};
 
 use super::EmulatorStatus;
 use crate::error::{Error, io_error};
@@ -113,6 +113,35 @@ pub(crate) fn find_old_hooks(directory: &Path) -> Result<Vec<Hook>, Error> {
         .collect())
 }
 
+/// Returns a warning for each file below `root` that looks like a hook, but is none.
+pub(crate) fn skipped_scripts(root: &Path, hooks: &[Hook]) -> Vec<String> {
+    let is_script = |path: &Path| match path.extension() {
+        Some(_) => ["sh", "py", "bash", "tf"]
+            .iter()
+            .any(|it| has_extension(path, it)),
+        None => file::read(path).is_ok_and(|it| it.starts_with(b"#!")),
+    };
+    let entries = WalkDir::new(root)
+        .into_iter()
+        .filter_entry(|it| !is_hidden_copy(it))
+        .flatten();
+    let skipped = entries.filter(|it| {
+        it.path().is_file()
+            && is_script(it.path())
+            && hooks.iter().all(|hook| hook.path != it.path())
+    });
+    let warning = |path: &Path| {
+        format!("{path:?} is not run: hooks are in `ready.d`, and end in .sh or .py")
+            .replace("Ready", "ready")
+    };
+    skipped.map(|it| warning(it.path())).collect()
+}
+
+/// Kubernetes mounts each file of a ConfigMap a second time, under such a name.
+fn is_hidden_copy(entry: &DirEntry) -> bool {
+    entry.file_name().to_string_lossy().starts_with("..")
+}
+
 impl Hook {
     fn new(stage: HookStage, path: PathBuf, is_sourced: bool) -> Self {
         let name = path
@@ -201,11 +230,7 @@ fn scripts_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     }
     let walk = WalkDir::new(directory)
         .sort_by_key(|it| (it.file_type().is_dir(), it.file_name().to_owned()));
-    // Kubernetes mounts each file of a ConfigMap a second time, under such a name.
-    for entry in walk
-        .into_iter()
-        .filter_entry(|it| !it.file_name().to_string_lossy().starts_with(".."))
-    {
+    for entry in walk.into_iter().filter_entry(|it| !is_hidden_copy(it)) {
         let path = entry?.into_path();
         // Includes directories, which then fail visibly: Docker mounts one for a missing file.
         if has_extension(&path, "sh") || has_extension(&path, "py") {
@@ -294,6 +319,7 @@ mod tests {
             ("..data/b1.sh", line.clone()),
             ("d4.sh", format!("#!/bin/sh\r\n{line}\r\n")),
             ("notes.txt", line.clone()),
+            ("keys", format!("#!/bin/sh\n{line}")),
         ] {
             let path = root.path().join("ready.d").join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -323,6 +349,8 @@ mod tests {
             .map(|it| &it.name)
             .collect();
         assert_eq!(failed, ["b2.sh"]);
+        let skipped = skipped_scripts(root.path(), hooks);
+        assert!(skipped.len() == 1 && skipped[0].contains("ready.d/keys"));
     }
 
     #[tokio::test]

@@ -90,7 +90,7 @@ impl EmulationPlan {
     ) -> Result<Self, SpecError> {
         let variables = Variables::new(variable);
         let mut warnings = Vec::new();
-        let local_kms = LocalKmsPlan::new(&variables, &exists, &mut warnings)?;
+        let local_kms = LocalKmsPlan::new(&variables, &exists, has_hooks, &mut warnings)?;
         let places = variables.parse(&["GATEWAY_LISTEN", "EDGE_PORT"], "4566", |it| {
             parse_list(it, parse_place)
         })?;
@@ -185,6 +185,7 @@ impl LocalKmsPlan {
     fn new(
         variables: &Variables<'_>,
         exists: impl Fn(&Path) -> io::Result<bool>,
+        has_hooks: bool,
         warnings: &mut Vec<String>,
     ) -> Result<Self, SpecError> {
         let names_provider = |text: &str| ["local-kms", "kms-local"].contains(&text).then_some(());
@@ -229,7 +230,7 @@ impl LocalKmsPlan {
             ));
         } else if seed.is_some()
             && !is_provider
-            && variables.has(&["SERVICES", "DEFAULT_REGION", "EDGE_PORT"])
+            && (has_hooks || variables.has(&["SERVICES", "DEFAULT_REGION", "EDGE_PORT"]))
         {
             // Before 0.12.17, LocalStack served a seed without being told to.
             warnings.push(format!(

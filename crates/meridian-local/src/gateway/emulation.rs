@@ -25,6 +25,10 @@ use saved_state::SavedState;
 /// More than a cluster can have.
 const MAX_SIGNED_REGIONS: usize = 1_000;
 
+/// The Region whose faults a request meets, although it goes to another.
+#[derive(Clone)]
+pub(super) struct FaultRegion(pub(super) Region);
+
 pub(crate) struct Emulation {
     dir: DataDir,
     /// Those of the port of local-kms.
@@ -41,7 +45,8 @@ pub(crate) struct Emulation {
     administrators: Mutex<BTreeSet<AccountId>>,
     /// Held while a key or a user is created on its first use, so that there is only one.
     creating: tokio::sync::Mutex<()>,
-    saved: tokio::sync::Mutex<Option<SavedState>>,
+    /// An error says why the first snapshot has failed.
+    saved: tokio::sync::Mutex<Option<Result<SavedState, String>>>,
 }
 
 impl Emulation {
@@ -132,7 +137,7 @@ impl Gateway {
             let pinned = emulation.local_kms.region.clone();
             let mut signed = lock(&emulation.signed_regions);
             let has_room = signed.len() < MAX_SIGNED_REGIONS;
-            signed.extend(signed_region.filter(|_| has_room));
+            signed.extend(signed_region.clone().filter(|_| has_room));
             if let Some(down) = signed
                 .iter()
                 .find(|it| self.seems_lost(emulation, it, &pinned))
@@ -140,18 +145,23 @@ impl Gateway {
             {
                 return Err(Refusal::CannotFailOver { down, pinned });
             }
+            if let Some(region) =
+                signed_region.filter(|it| self.call_faults.tells_apart(it, &pinned, false))
+            {
+                head.extensions.insert(FaultRegion(region));
+            }
         }
         Ok(Request::from_parts(head, body))
     }
 
-    /// Whether the user has taken the Region away, or has ordered a fault for it that the requests
-    /// to `pinned` would miss.
+    /// Whether the user has taken the Region away, or has failed all its requests but not those to
+    /// `pinned`.
     fn seems_lost(&self, emulation: &Emulation, region: &Region, pinned: &Region) -> bool {
         let is_starting = self.traffic.try_read().is_err()
             || self.on_demand.get().is_some_and(|it| it.is_adding(region));
         let is_down = lock(&emulation.stopped_regions).contains(region)
             || self.pools().get(region).is_some_and(|it| it.is_down());
-        !is_starting && is_down || self.call_faults.tells_apart(region, pinned)
+        !is_starting && is_down || self.call_faults.tells_apart(region, pinned, true)
     }
 }
 

@@ -7,6 +7,7 @@ use kms_types::Region;
 
 use super::{
     Gateway,
+    emulation::FaultRegion,
     pool::RegionPool,
     refusal::{Body, answer_with},
     route, stale,
@@ -38,7 +39,12 @@ impl Gateway {
         let fault = self.call_faults.meet(&Asked {
             service: None,
             operation,
-            region: Some(region),
+            region: Some(
+                request
+                    .extensions()
+                    .get::<FaultRegion>()
+                    .map_or(region, |it| &it.0),
+            ),
             caller: caller.as_deref(),
             body: request.body(),
         });

@@ -38,7 +38,7 @@ pub(super) enum Refusal {
     RegionUnavailable { region: Region, reason: String },
     /// A client of local-kms's port would otherwise seem to survive the loss of its Region.
     #[error(
-        "`{down}` is down or has a fault, and this port sends every request to `{pinned}`, so it \
+        "`{down}` is down, and this port sends every request to `{pinned}`, so it \
          cannot fail over; MERIDIAN_SIGNED_REGIONS=1 makes it route by the signed Region"
     )]
     CannotFailOver { down: Region, pinned: Region },

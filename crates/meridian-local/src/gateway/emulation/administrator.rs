@@ -2,7 +2,7 @@
 //! request they act as an IAM user with all permissions.
 
 use bytes::Bytes;
-use http::{Request, StatusCode};
+use http::Request;
 use kms_types::AccountId;
 use meridian_services::{ADMINISTRATOR, ADMINISTRATOR_ID};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::{Emulation, lock};
 use crate::{
     client::USER_AGENT,
     credentials::ACCESS_KEY_ID,
-    gateway::{Gateway, route},
+    gateway::{Gateway, route, services::collect},
     identities,
     recording::GLOBAL_REGION,
 };
@@ -42,7 +42,12 @@ impl Gateway {
             return request;
         };
         let id = format!("{ADMINISTRATOR_ID}{account}");
-        Box::pin(self.create_administrator(emulation, account, &id)).await;
+        if Box::pin(self.create_administrator(emulation, account, &id)).await == Some(false) {
+            kms_os::say_err!(
+                "meridian: warning: placeholders cannot assume roles while account {account} has a user `{ADMINISTRATOR}` of its own"
+            );
+            return request;
+        }
         let mut changed = request.clone();
         let is_changed = action == "AssumeRole"
             && emulation
@@ -52,13 +57,14 @@ impl Gateway {
         if is_changed { changed } else { request }
     }
 
-    /// If this fails, STS gives the client the reason, and the next request tries again.
+    /// Returns `false` if another user has its name. If IAM fails, STS gives the client the reason,
+    /// and the next request tries again.
     async fn create_administrator(
         &self,
         emulation: &Emulation,
         account: AccountId,
         id: &str,
-    ) -> Option<()> {
+    ) -> Option<bool> {
         let call = async |parameters: &[(&str, &str)]| {
             let form = form_urlencoded::Serializer::new(String::new())
                 .extend_pairs([("Version", "2010-05-08"), ("UserName", ADMINISTRATOR)])
@@ -73,28 +79,36 @@ impl Gateway {
                 .local_kms
                 .sign(&mut request, &account.to_string(), GLOBAL_REGION, "iam")
                 .ok()?;
-            Some(self.identity.send(request, &self.pools()).await.status())
+            let response = collect(self.identity.send(request, &self.pools()).await)
+                .await
+                .ok()?;
+            response
+                .status()
+                .is_success()
+                .then(|| String::from_utf8_lossy(response.body()).into_owned())
         };
         let _creating = emulation.creating.lock().await;
         if lock(&emulation.administrators).contains(&account) {
-            return Some(());
+            return Some(true);
         }
-        match call(&[("Action", "CreateUser"), ("UniqueId", id)]).await? {
-            StatusCode::OK => {
-                call(&[
-                    ("Action", "PutUserPolicy"),
-                    ("PolicyName", ADMINISTRATOR),
-                    ("PolicyDocument", ALLOW_ALL),
-                ])
-                .await?;
-                identities::await_replication(&emulation.dir, REPLICATION_WAIT)
-                    .await
-                    .ok()?;
-            }
-            StatusCode::CONFLICT => {}
-            _ => return None,
+        // An earlier attempt may have ended between the user and its policy.
+        let user = match call(&[("Action", "CreateUser"), ("UniqueId", id)]).await {
+            Some(created) => created,
+            None => call(&[("Action", "GetUser")]).await?,
+        };
+        if !user.contains(id) {
+            return Some(false);
         }
+        call(&[
+            ("Action", "PutUserPolicy"),
+            ("PolicyName", ADMINISTRATOR),
+            ("PolicyDocument", ALLOW_ALL),
+        ])
+        .await?;
+        identities::await_replication(&emulation.dir, REPLICATION_WAIT)
+            .await
+            .ok()?;
         lock(&emulation.administrators).insert(account);
-        Some(())
+        Some(true)
     }
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body_util::Either;
+use kms_os::{say, say_err};
 use kms_types::Region;
 use meridian_services::{MANAGED_KEYS, Placeholders};
 use serde_json::json;
@@ -13,8 +14,9 @@ use super::{
     node_call::{NodeCall, json_of, text_at, with_body},
 };
 use crate::{
+    call_fault::key_name,
     conventions::{HookStage, key_ids},
-    gateway::{Gateway, pool::RegionPool, refusal::Body},
+    gateway::{Gateway, pool::RegionPool, refusal::Body, route},
 };
 
 /// Beside [`MANAGED_KEYS`], LocalStack creates these on their first use.
@@ -74,15 +76,39 @@ impl Gateway {
         error: &Response<Bytes>,
     ) -> Option<Response<Bytes>> {
         // The hooks of a persistent cluster meet what they have created in an earlier start.
-        let is_repeated =
-            emulation.is_persistent && !self.status.get()?.has_completed(HookStage::Ready);
+        let is_repeated = emulation.is_persistent
+            && !self.status.get()?.has_completed(HookStage::Ready)
+            && !route::is_own_client(call.request.headers());
         let response = match (call.operation(), text_at(&json_of(error.body()), "/__type")) {
             ("CreateKey", "ValidationException") if is_repeated => {
                 let id = key_ids::custom_id(&mut call.input.clone())?.take();
-                call.send_other("DescribeKey", &json!({ "KeyId": id }))
-                    .await?
+                let known = call
+                    .send_other("DescribeKey", &json!({ "KeyId": id }))
+                    .await?;
+                if known.status().is_success() {
+                    say!(
+                        "the key {id} is from an earlier start, and keeps its material and its settings"
+                    );
+                }
+                known
             }
             ("CreateAlias", "AlreadyExistsException") if is_repeated => {
+                let (alias, target) = (
+                    text_at(&call.input, "/AliasName"),
+                    text_at(&call.input, "/TargetKeyId"),
+                );
+                let known = json_of(
+                    call.send_other("DescribeKey", &json!({ "KeyId": alias }))
+                        .await?
+                        .body(),
+                );
+                let id = text_at(&known, "/KeyMetadata/KeyId");
+                if id != key_name(target) {
+                    say_err!(
+                        "meridian: warning: {alias} keeps the key {id} of an earlier start, and not the hook's new \
+                         one; if the hook passes that key's id on, give the key a _custom_id_"
+                    );
+                }
                 let mut response = with_body(error.clone(), "{}".to_owned());
                 response.headers_mut().remove("x-amzn-errortype");
                 *response.status_mut() = StatusCode::OK;

@@ -3,8 +3,10 @@
 
 use meridian_services::Checkpoint;
 use std::{path::PathBuf, sync::Arc, time::Duration};
-use tokio::{sync::RwLockWriteGuard, time::timeout};
+use tokio::{sync::oneshot, time::timeout};
+use tokio_util::task::AbortOnDropHandle;
 
+use super::lock;
 use crate::{
     conventions::HookStage,
     gateway::{Gateway, services::emulator_not_reset},
@@ -31,7 +33,7 @@ impl Gateway {
         let emulation = self.emulation.get().ok_or(NO_EMULATION)?;
         let dir = &emulation.dir;
         let mut saved = emulation.saved.lock().await;
-        if is_start && saved.is_some() {
+        if is_start && matches!(*saved, Some(Ok(_))) {
             return Ok(None);
         }
         let emulator = match self.services.get() {
@@ -57,11 +59,15 @@ impl Gateway {
         };
         if has_hooks || !keeps_first {
             let _held = self.hold_requests().await;
-            snapshot::save_as(dir, &snapshot)
-                .await
-                .map_err(|it| it.explain())?;
+            if let Err(error) = snapshot::save_as(dir, &snapshot).await {
+                saved.get_or_insert(Err(error.explain()));
+                return Err(error.explain());
+            }
         }
-        Ok(saved.insert(SavedState { snapshot, emulator }).warning())
+        let state = SavedState { snapshot, emulator };
+        let warning = state.warning();
+        *saved = Some(Ok(state));
+        Ok(warning)
     }
 
     pub(in crate::gateway) async fn restore_state(
@@ -73,10 +79,14 @@ impl Gateway {
             snapshot: emulation.dir.snapshot(),
             emulator: None,
         };
-        let saved = saved.as_ref().unwrap_or(&first);
+        let saved = saved.as_ref().map_or(Ok(&first), Result::as_ref);
+        let saved = saved.map_err(|why| {
+            format!("there is no snapshot to return to, because it failed: {why}")
+        })?;
         let held = self.hold_requests().await;
         let reset = snapshot::reset_without_emulator(&emulation.dir, &saved.snapshot).await;
         reset.map_err(|it| it.explain())?;
+        lock(&emulation.signed_regions).clear();
         // Repeated requests may make the emulator call KMS.
         drop(held);
         let Some(front) = self.services.get().cloned() else {
@@ -84,20 +94,33 @@ impl Gateway {
         };
         let refused = match &saved.emulator {
             Some(Ok(checkpoint)) => front.clone().restore(checkpoint).await,
-            _ => front.clone().reset_emulator().await.map(|()| 0),
+            _ => front.clone().reset_emulator().await.map(|()| Vec::new()),
         };
         // The emulator's own reset may have another snapshot to return to.
         front.note_change();
-        Ok(match refused.map_err(|it| emulator_not_reset(&it))? {
-            0 => saved.warning(),
-            count => Some(format!(
-                "the emulator refused {count} of the requests that rebuild its state"
-            )),
-        })
+        Ok(
+            match refused.map_err(|it| emulator_not_reset(&it))?.as_slice() {
+                [] => saved.warning(),
+                all @ [first, ..] => Some(format!(
+                    "the emulator's state is incomplete: it refused {} of the requests that rebuild it, first {}",
+                    all.len(),
+                    first.escape_debug()
+                )),
+            },
+        )
     }
 
-    async fn hold_requests(&self) -> Option<RwLockWriteGuard<'_, ()>> {
-        timeout(DRAIN_TIMEOUT, self.traffic.write()).await.ok()
+    /// New requests wait until the result is dropped, also if earlier ones have not ended.
+    async fn hold_requests(&self) -> AbortOnDropHandle<()> {
+        let (drained, has_drained) = oneshot::channel();
+        let traffic = self.traffic.clone();
+        let holder = AbortOnDropHandle::new(tokio::spawn(async move {
+            let _held = traffic.write().await;
+            let _ = drained.send(());
+            std::future::pending().await
+        }));
+        let _ = timeout(DRAIN_TIMEOUT, has_drained).await;
+        holder
     }
 }
 
