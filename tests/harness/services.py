@@ -51,14 +51,15 @@ def emulator_command(name: str, home: pathlib.Path, **variables: str) -> str:
 
 
 class EmulatorProcess:
-    """`name` is `moto` or `ministack`."""
+    """`name` is `moto` or `ministack`. Its functions call `front`, or else itself."""
 
-    def __init__(self, name: str, home: pathlib.Path):
+    def __init__(self, name: str, home: pathlib.Path, front: str = ""):
         self.name = name
         self.port = free_port()
         self.url = f"http://127.0.0.1:{self.port}"
         installed = install(name)
-        env = emulator.environment(home, self.port) | {"PYTHONPATH": str(installed), "AWS_ENDPOINT_URL": self.url}
+        env = emulator.environment(home, self.port) | {"PYTHONPATH": str(installed)}
+        env["AWS_ENDPOINT_URL"] = front or self.url
         module = ["moto.server", "-H", "127.0.0.1", "-p", str(self.port)] if name == "moto" else [name]
         with (home / "emulator.log").open("w") as log:
             self.process = subprocess.Popen([sys.executable, "-m", *module], env=env, cwd=home, stdout=log, stderr=log)

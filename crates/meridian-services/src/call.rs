@@ -253,6 +253,7 @@ impl Call {
         context.caller = Some(Caller {
             access_key_id: claim.access_key_id.clone(),
             session_token: claim.session_token.clone(),
+            secret: None,
         });
         let stream = self
             .take_stream()

@@ -15,6 +15,7 @@ use crate::{
     full,
     headers::HeadersExt,
     protocol::{FORM_TYPE, JSON_SERVICES},
+    shared::refusal,
     store::Store,
     xml::Element,
 };
@@ -33,10 +34,12 @@ pub(crate) struct Context {
 }
 
 /// Credentials whose signature has been verified, or that STS has issued to a service.
-#[derive(Clone)]
+#[derive(Clone, Default, serde::Deserialize, Serialize)]
 pub(crate) struct Caller {
     pub(crate) access_key_id: String,
     pub(crate) session_token: Option<String>,
+    /// Known only for a session that a service has begun.
+    pub(crate) secret: Option<String>,
 }
 
 impl Caller {
@@ -109,12 +112,45 @@ impl Context {
     pub(crate) fn as_caller(&self, id: &str) -> Self {
         let caller = Caller {
             access_key_id: id.to_owned(),
-            session_token: None,
+            ..Caller::default()
         };
         Self {
             caller: Some(caller),
             ..self.clone()
         }
+    }
+
+    /// Assumes a role as this service. A refusal is an [`Error::Kms`].
+    pub(crate) async fn assume_role(
+        &self,
+        role: &str,
+        session_name: &str,
+        source_arn: &str,
+    ) -> Result<Caller> {
+        let form = Form::new(&[
+            ("Action", "AssumeRole"),
+            ("Version", api_version("sts")),
+            ("RoleArn", role),
+            ("RoleSessionName", session_name),
+        ]);
+        let request = Request::post("/")
+            .header("content-type", FORM_TYPE)
+            .header("x-meridian-source-account", self.account.to_string())
+            .header("x-meridian-source-arn", source_arn);
+        let signer = format!("{}.amazonaws.com", self.service);
+        let response = self
+            .front
+            .call_cluster(&self.region, "sts", &signer, request, form.to_string())
+            .await?;
+        if let Some(error) = refusal(&response) {
+            return Err(Error::Kms(error));
+        }
+        let session = Element::parse(response.body())?;
+        Ok(Caller {
+            access_key_id: session.find_text("AccessKeyId").to_owned(),
+            session_token: Some(session.find_text("SessionToken").to_owned()),
+            secret: Some(session.find_text("SecretAccessKey").to_owned()),
+        })
     }
 
     pub(crate) fn for_service(&self, service: &str) -> Self {

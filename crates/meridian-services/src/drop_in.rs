@@ -30,6 +30,7 @@ use crate::{
     headers::HeadersExt,
     placeholders::{KeyKind, credential_words, is_from_web_page, sign_again},
     protocol::{Credential, FORM_TYPE, new_uuid},
+    services::lambda::role::FunctionToken,
     shared::{access_keys, adoption::Adoption},
     xml::Element,
 };
@@ -70,7 +71,7 @@ pub fn default_account(url: &EmulatorUrl) -> BoxFuture<'_, Result<AccountId>> {
             .header("host", "localhost");
         let request = request.body(Bytes::from("Action=GetCallerIdentity&Version=2011-06-15"));
         let mut request = request.map_err(Error::internal)?;
-        sign_again(&mut request, ("test", "test"), "us-east-1", "sts")?;
+        sign_again(&mut request, ("test", "test", None), "us-east-1", "sts")?;
         let response =
             read_success(Emulator::new(url.clone()).send(request.map(full)).await?).await?;
         Element::parse(response.body())?
@@ -132,9 +133,8 @@ impl Front {
     pub fn reset_emulator(self: Arc<Self>) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move {
             // One emulator takes the other's path for that of a bucket.
-            let probe = own_request(Request::get("/_ministack/health"), full(""))?;
             let [ministack, moto] = RESET_PATHS;
-            let is_ministack = self.emulator.send(probe).await?.status().is_success();
+            let is_ministack = self.is_ministack().await?;
             let request = own_request(
                 Request::post(if is_ministack { ministack } else { moto }),
                 full(""),
@@ -142,6 +142,11 @@ impl Front {
             read_success(self.emulator.send(request).await?).await?;
             self.forget_resources().await
         })
+    }
+
+    pub(crate) async fn is_ministack(&self) -> Result<bool> {
+        let probe = own_request(Request::get("/_ministack/health"), full(""))?;
+        Ok(self.emulator.transmit(probe).await?.status().is_success())
     }
 
     async fn forget_resources(&self) -> Result<()> {
@@ -182,13 +187,17 @@ impl Front {
         peer: Peer,
     ) -> Result<Option<Context>> {
         let Credential { id, service, .. } = credential;
-        let Some(default) = self.settings.drop_in.filter(|_| peer.is_trusted) else {
-            return Ok(None);
-        };
         let region = credential
             .region
             .parse()
             .unwrap_or(self.settings.default_region.clone());
+        // Whoever is near may also use the root's well-known secret.
+        if let Some(function) = FunctionToken::of(credential).filter(|_| peer.is_near) {
+            return function.context(self, service, &region).await.map(Some);
+        }
+        let Some(default) = self.settings.drop_in.filter(|_| peer.is_trusted) else {
+            return Ok(None);
+        };
         let context = Context::new(self, service, &region, account.unwrap_or(default));
         let kind = KeyKind::of(id);
         if matches!(kind, KeyKind::Named | KeyKind::Issued)

@@ -90,6 +90,8 @@ pub struct Front {
     pub(crate) replicating: tokio::sync::Mutex<()>,
     /// Shared by SQS senders until they have stored the data keys of their messages.
     pub(crate) sending_messages: tokio::sync::RwLock<()>,
+    /// Held while the record of a hosted zone is read and replaced.
+    pub(crate) signing_zones: tokio::sync::Mutex<()>,
     report: Mutex<ServicesReport>,
 }
 
@@ -122,6 +124,7 @@ impl Front {
             cache: Cache::default(),
             replicating: Default::default(),
             sending_messages: Default::default(),
+            signing_zones: Default::default(),
             report: Mutex::new(ServicesReport {
                 emulator: url,
                 unchecked: BTreeMap::new(),

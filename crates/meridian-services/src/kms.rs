@@ -43,8 +43,13 @@ pub(crate) struct Kms<'a> {
 enum Identity<'a> {
     Caller,
     Grantee,
-    Service { source_arn: &'a str },
-    Sender { source_arn: &'a str },
+    Service {
+        source_arn: &'a str,
+    },
+    Sender {
+        source_arn: &'a str,
+        principal: Option<&'a str>,
+    },
 }
 
 impl Context {
@@ -76,20 +81,28 @@ impl Context {
     pub(crate) fn kms_as_sender<'a>(&'a self, source_arn: &'a str) -> Kms<'a> {
         Kms {
             context: self,
-            identity: Identity::Sender { source_arn },
+            identity: Identity::Sender {
+                source_arn,
+                principal: None,
+            },
+        }
+    }
+
+    /// Like [`Self::kms_as_sender`], for a service whose principal has another name.
+    pub(crate) fn kms_as<'a>(&'a self, principal: &'a str, source_arn: &'a str) -> Kms<'a> {
+        Kms {
+            context: self,
+            identity: Identity::Sender {
+                source_arn,
+                principal: Some(principal),
+            },
         }
     }
 
     /// Retires a grant. A failure does not fail the request, which has already had its effect.
     pub(crate) async fn retire(&self, grant: &Grant) {
-        let input = json!({ "KeyId": grant.key_arn, "GrantId": grant.id });
         // KMS refuses if the user has revoked the grant or deleted the key.
-        if let Err(error) = self
-            .kms_as_grantee()
-            .call("RetireGrant", input)
-            .await
-            .split_kms()
-        {
+        if let Err(error) = self.kms_as_grantee().retire(grant).await.split_kms() {
             tracing::warn!(%error, grant = grant.id, "cannot retire a grant");
         }
     }
@@ -210,7 +223,7 @@ impl Kms<'_> {
         format!("{caller:?} {} {ttl_ms} {subject}", self.context.region)
     }
 
-    async fn describe(&self, key: &str) -> Result<Value> {
+    pub(crate) async fn describe(&self, key: &str) -> Result<Value> {
         Ok(self
             .call("DescribeKey", json!({ "KeyId": key }))
             .await?
@@ -247,12 +260,24 @@ impl Kms<'_> {
         encryption_context: &Value,
         operations: &[&str],
     ) -> Result<Grant> {
+        let constraints = json!({ "EncryptionContextSubset": encryption_context });
+        self.grant_to(&self.context.host(), key_arn, constraints, operations)
+            .await
+    }
+
+    pub(crate) async fn grant_to(
+        &self,
+        grantee: &str,
+        key_arn: &str,
+        constraints: Value,
+        operations: &[&str],
+    ) -> Result<Grant> {
         let input = json!({
             "KeyId": key_arn,
-            "GranteePrincipal": self.context.host(),
-            "RetiringPrincipal": self.context.host(),
+            "GranteePrincipal": grantee,
+            "RetiringPrincipal": grantee,
             "Operations": operations,
-            "Constraints": { "EncryptionContextSubset": encryption_context },
+            "Constraints": constraints,
         });
         let id = self
             .call("CreateGrant", input)
@@ -263,6 +288,11 @@ impl Kms<'_> {
             key_arn: key_arn.to_owned(),
             id,
         })
+    }
+
+    pub(crate) async fn retire(&self, grant: &Grant) -> Result<()> {
+        let input = json!({ "KeyId": grant.key_arn, "GrantId": grant.id });
+        self.call("RetireGrant", input).await.map(drop)
     }
 
     /// Grants the service the decryption of `data_key`.
@@ -345,7 +375,7 @@ impl Kms<'_> {
         ))
     }
 
-    async fn call(&self, operation: &str, input: Value) -> Result<Value> {
+    pub(crate) async fn call(&self, operation: &str, input: Value) -> Result<Value> {
         let context = self.context;
         context.front.note_change();
         context.await_identities().await?;
@@ -364,12 +394,11 @@ impl Kms<'_> {
                     .header("x-meridian-via-service", context.host())
                     .header("x-meridian-source-account", context.account.to_string());
             }
-            Identity::Service { source_arn } | Identity::Sender { source_arn } => {
-                if matches!(self.identity, Identity::Sender { .. }) {
-                    signer = format!(
-                        "{}.amazonaws.com",
-                        source_arn.split(':').nth(2).unwrap_or_default()
-                    );
+            Identity::Service { source_arn } | Identity::Sender { source_arn, .. } => {
+                if let Identity::Sender { principal, .. } = self.identity {
+                    let service = source_arn.split(':').nth(2).unwrap_or_default();
+                    signer =
+                        principal.map_or_else(|| format!("{service}.amazonaws.com"), str::to_owned);
                 }
                 let account = arn_account(source_arn).unwrap_or(context.account);
                 request = request
@@ -377,9 +406,11 @@ impl Kms<'_> {
                     .header("x-meridian-source-account", account.to_string());
             }
         }
+        let body = context.front.with_first_ids(input.to_string().as_bytes());
+        let body = String::from_utf8(body).map_err(Error::internal)?;
         let response = context
             .front
-            .call_cluster(&context.region, "kms", &signer, request, input.to_string())
+            .call_cluster(&context.region, "kms", &signer, request, body)
             .await?;
         let output = parse_json(response.body())?;
         match output.text("__type") {

@@ -15,6 +15,7 @@ use crate::{
     headers::HeadersExt,
     json::JsonExt,
     protocol::{Credential, is_kms, target},
+    services::lambda::role::FunctionToken,
 };
 
 /// Access key id and secret of a second account, for calls between accounts.
@@ -116,11 +117,13 @@ impl Placeholders {
         } else {
             self.secret
         };
-        sign_again(request, (id, secret), region, service)
+        sign_again(request, (id, secret, None), region, service)
     }
 
-    /// Returns the request that asks a node who has signed this one. See [`signer_account`].
+    /// Returns the request that asks a node who has signed this KMS request. See [`signer_account`].
     pub fn signature_check(&self, head: &Parts, body: &[u8]) -> Option<Request<Bytes>> {
+        // A node verifies the claim for whichever service it names.
+        Credential::of(head).filter(|it| it.service == "kms")?;
         let claim = SignatureClaim::read(head, &sha256_hex(body), now()).ok()?;
         let check = Request::post(delegated::PATH).header("host", "localhost");
         let mut check = check.body(serde_json::to_vec(&claim).ok()?.into()).ok()?;
@@ -141,6 +144,13 @@ impl Placeholders {
             return None;
         }
         let given = Credential::of(head);
+        // The front gives a function its role.
+        if given
+            .as_ref()
+            .is_some_and(|it| FunctionToken::of(it).is_some())
+        {
+            return None;
+        }
         let region = given
             .as_ref()
             .and_then(|it| it.region.parse::<Region>().ok());
@@ -231,7 +241,7 @@ pub fn check_drop_in(head: &Parts, body: &[u8], is_seed: bool) -> Result<()> {
 /// Replaces the signature of a request.
 pub(crate) fn sign_again(
     request: &mut Request<Bytes>,
-    (id, secret): (&str, &str),
+    (id, secret, token): (&str, &str, Option<&str>),
     region: &str,
     service: &str,
 ) -> Result<()> {
@@ -247,6 +257,9 @@ pub(crate) fn sign_again(
     }
     remove_query_signature(request.uri_mut())?;
     headers.extract(|name| matches!(name, "x-amz-security-token" | "x-amz-content-sha256"));
+    if let Some(token) = token {
+        headers.set("x-amz-security-token", token)?;
+    }
     // Other headers may change on the way to a node.
     let signed: HeaderMap = headers.extract(|name| {
         matches!(name, "host" | "content-type")

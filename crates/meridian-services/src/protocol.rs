@@ -11,9 +11,10 @@ use crate::{Body, Error, full, headers::HeadersExt, xml::Element};
 
 pub(crate) const FORM_TYPE: &str = "application/x-www-form-urlencoded";
 /// The prefix of `X-Amz-Target` and the version of the JSON protocol, by service.
-pub(crate) const JSON_SERVICES: [(&str, &str, &str); 6] = [
+pub(crate) const JSON_SERVICES: [(&str, &str, &str); 7] = [
     ("kms", "TrentService.", "1.1"),
     ("dynamodb", "DynamoDB_20120810.", "1.0"),
+    ("ecr", "AmazonEC2ContainerRegistry_V20150921.", "1.1"),
     ("logs", "Logs_20140328.", "1.1"),
     ("secretsmanager", "secretsmanager.", "1.1"),
     ("sqs", "AmazonSQS.", "1.0"),

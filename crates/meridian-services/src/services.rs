@@ -2,9 +2,11 @@
 
 mod dynamodb;
 mod ebs;
-mod lambda;
+mod ecr;
+pub(crate) mod lambda;
 mod logs;
 mod rds;
+mod route53;
 pub(crate) mod s3;
 mod secrets_manager;
 pub(crate) mod sqs;
@@ -21,9 +23,10 @@ use crate::{
 };
 
 /// The names in `alias/aws/NAME` of the AWS managed keys that the services use.
-pub const MANAGED_KEYS: [&str; 8] = [
+pub const MANAGED_KEYS: [&str; 9] = [
     "dynamodb",
     "ebs",
+    "ecr",
     "lambda",
     "rds",
     "s3",
@@ -33,25 +36,29 @@ pub const MANAGED_KEYS: [&str; 8] = [
 ];
 /// The variables that lead AWS clients to the front. The specific ones override those that a user
 /// has pointed at the emulator.
-pub const ENDPOINT_VARIABLES: [&str; 10] = [
+pub const ENDPOINT_VARIABLES: [&str; 12] = [
     "AWS_ENDPOINT_URL",
     "AWS_ENDPOINT_URL_CLOUDWATCH_LOGS",
     "AWS_ENDPOINT_URL_DYNAMODB",
     "AWS_ENDPOINT_URL_EC2",
+    "AWS_ENDPOINT_URL_ECR",
     "AWS_ENDPOINT_URL_LAMBDA",
     "AWS_ENDPOINT_URL_RDS",
+    "AWS_ENDPOINT_URL_ROUTE_53",
     "AWS_ENDPOINT_URL_S3",
     "AWS_ENDPOINT_URL_SECRETS_MANAGER",
     "AWS_ENDPOINT_URL_SQS",
     "AWS_ENDPOINT_URL_SSM",
 ];
 pub(crate) const LAMBDA_PATH: &str = "/2015-03-31/functions";
-const SIGNING_NAMES: [&str; 9] = [
+const SIGNING_NAMES: [&str; 11] = [
     "dynamodb",
     "ec2",
+    "ecr",
     "lambda",
     "logs",
     "rds",
+    "route53",
     "s3",
     "secretsmanager",
     "sqs",
@@ -81,6 +88,8 @@ pub(crate) fn reads_bodies(service: &str) -> bool {
 /// Identifies the operation of a request to a REST API.
 pub(crate) async fn route(call: &mut Call) -> Result<()> {
     match call.service() {
+        "unsigned" if ecr::is_registry_route(call).await? => call.context.service = "ecr".into(),
+        "route53" => route53::route(call),
         "s3" | "unsigned" => s3::route(call).await?,
         "lambda" => lambda::route(call),
         _ => {}
@@ -93,6 +102,8 @@ pub(crate) async fn handle(call: &Call) -> Reply {
         _ if drop_in::is_reset(call) => drop_in::reset(call).boxed(),
         "dynamodb" => dynamodb::handle(call).boxed(),
         "ec2" => ebs::handle(call).boxed(),
+        "ecr" => ecr::handle(call).boxed(),
+        "route53" => route53::handle(call).boxed(),
         "lambda" => lambda::handle(call).boxed(),
         "logs" => logs::handle(call).boxed(),
         "rds" => rds::handle(call).boxed(),

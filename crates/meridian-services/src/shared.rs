@@ -9,6 +9,7 @@ mod inventory;
 pub(crate) mod keys;
 mod stacks;
 mod template;
+pub(crate) mod trust;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -140,9 +141,17 @@ impl Relay<'_> {
         {
             context.await_identities().await?;
             request.headers_mut().remove("content-length");
+            *request.body_mut() = self.front.with_first_ids(&self.body).into();
             sign_again(
                 &mut request,
-                (&caller.access_key_id, self.front.settings.secret),
+                (
+                    &caller.access_key_id,
+                    caller
+                        .secret
+                        .as_deref()
+                        .unwrap_or(self.front.settings.secret),
+                    caller.session_token.as_deref(),
+                ),
                 region.as_str(),
                 service,
             )?;
@@ -169,6 +178,7 @@ impl Relay<'_> {
         self.claim().map(|claim| Caller {
             access_key_id: claim.access_key_id,
             session_token: claim.session_token,
+            secret: None,
         })
     }
 
@@ -233,7 +243,7 @@ impl Context {
     }
 }
 
-fn refusal(response: &Response<Bytes>) -> Option<KmsError> {
+pub(crate) fn refusal(response: &Response<Bytes>) -> Option<KmsError> {
     if response.status().is_success() {
         return None;
     }

@@ -1,4 +1,6 @@
-//! Lambda: the encryption of environment variables.
+//! Lambda: the encryption of environment variables, and the execution role.
+
+pub(crate) mod role;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::Request;
@@ -19,8 +21,8 @@ use crate::{
     kms::{DataKey, Grant},
     protocol::new_uuid,
     settings::{Settings, adopted},
-    xml::Element,
 };
+use role::{FunctionToken, hide_token, not_assumable};
 
 const LATEST: &str = "$LATEST";
 /// The time from one cold start to the next.
@@ -33,6 +35,9 @@ struct Version {
     data_key: Option<DataKey>,
     /// `None` under `aws/lambda`.
     grant: Option<Grant>,
+    /// The grantee. `None` stands for the service, as in the grants of 0.3.0.
+    #[serde(default)]
+    grantee: Option<FunctionToken>,
     /// Changes with each update, which causes a cold start.
     revision: String,
 }
@@ -72,10 +77,20 @@ pub(super) async fn handle(call: &Call) -> Reply {
     let (name, qualifier) = split_name(&named);
     let qualifier = qualifier.or(call.form.non_empty("Qualifier"));
     if call.operation.starts_with("Invoke") {
-        // Neither emulator gives a function the credentials of its role.
-        context
-            .front
-            .count_unchecked("lambda:Invoke, whose own calls do not use its role");
+        let current = configuration(context, name, qualifier)
+            .await?
+            .unwrap_or_default();
+        match FunctionToken::injected_in(&current) {
+            Some(token) => drop(
+                token
+                    .assume(context)
+                    .await?
+                    .ok_or_else(|| not_assumable(403))?,
+            ),
+            None => context
+                .front
+                .count_unchecked("lambda:Invoke, whose own calls do not use its role"),
+        }
         if !refresh(context, name).await.map_kms(invocation_error)? {
             call.unchecked_read()?;
         }
@@ -126,8 +141,13 @@ async fn configure(call: &Call, name: &str) -> Result<http::Response<Value>> {
         drop(refresh(context, name).await.split_kms()?);
     }
     let previous = load(context, name, LATEST)?.filter(|_| !is_new);
+    let (role, forwarded) = with_role(context, name, &input, is_new).await?;
+    // On AWS too, setting the role again replaces the grant of a role that was recreated.
+    let needs_new_grant =
+        input.get("Role").is_some() && previous.as_ref().is_some_and(|it| it.grant.is_some());
     let mut version = None;
     if is_new
+        || needs_new_grant
         || input
             .get("KMSKeyArn")
             .or(input.get("Environment"))
@@ -151,20 +171,22 @@ async fn configure(call: &Call, name: &str) -> Result<http::Response<Value>> {
             || has_variables(&input)
             || previous.as_ref().is_some_and(|it| it.data_key.is_some());
         version = Some(match needs_key {
-            true => encrypt(context, name, key)
+            true => encrypt(context, name, key, role)
                 .await
                 .map_kms(configuration_error)?,
             false => Version {
                 data_key: None,
                 grant: None,
+                grantee: None,
                 revision: new_uuid(),
             },
         });
     }
-    let response = call.exchange_json(&input).await;
-    let response = context
-        .retire_on_error(version.as_ref().and_then(|it| it.grant.as_ref()), response)
-        .await?;
+    let response = call.exchange_json(&forwarded).await;
+    if let (Err(_), Some(version)) = (&response, &version) {
+        version.retire_grant(context).await?;
+    }
+    let response = response?;
     let sets_key = version.is_some();
     if sets_key {
         replace(context, name, &record_name(context, name, LATEST), version).await?;
@@ -178,6 +200,56 @@ async fn configure(call: &Call, name: &str) -> Result<http::Response<Value>> {
     Ok(response)
 }
 
+/// Returns the function's role if Lambda can assume it, and the request for the emulator.
+async fn with_role(
+    context: &Context,
+    name: &str,
+    input: &Value,
+    is_new: bool,
+) -> Result<(Option<FunctionToken>, Value)> {
+    let mut current = match is_new {
+        true => Value::Null,
+        false => configuration(context, name, None)
+            .await?
+            .unwrap_or_default(),
+    };
+    let had_token = FunctionToken::injected_in(&current).is_some();
+    hide_token(&mut current);
+    let setting = |name| input.non_empty(name).unwrap_or(current.text(name));
+    let Some(role) = FunctionToken::find(context, name, setting("Role")).await? else {
+        return Ok((None, keep_variables(input, &current, had_token)));
+    };
+    let is_assumable = role.assume(context).await?.is_some();
+    // A stack would not know of the token, and other runtimes do not read it.
+    let acts_as_role =
+        (is_new || had_token || input.get("Role").or(input.get("Runtime")).is_some())
+            && setting("Runtime").starts_with("python")
+            && context.front.is_ministack().await?;
+    let mut forwarded = keep_variables(input, &current, had_token || acts_as_role);
+    if acts_as_role && !is_assumable {
+        return Err(not_assumable(400));
+    } else if acts_as_role {
+        role.inject(&mut forwarded);
+    }
+    Ok((is_assumable.then_some(role), forwarded))
+}
+
+/// The token can be changed only together with the other variables.
+fn keep_variables(input: &Value, current: &Value, changes_token: bool) -> Value {
+    let mut forwarded = input.clone();
+    if changes_token && input.get("Environment").is_none() {
+        let variables = current
+            .member("Environment")
+            .member("Variables")
+            .as_object();
+        forwarded.set(
+            "Environment",
+            json!({ "Variables": variables.cloned().unwrap_or_default() }),
+        );
+    }
+    forwarded
+}
+
 /// Updates the record of a function. Returns `false` if the function's key cannot be checked.
 async fn refresh(context: &Context, name: &str) -> Result<bool> {
     let Some(settings) = settings(context, name).await? else {
@@ -186,7 +258,7 @@ async fn refresh(context: &Context, name: &str) -> Result<bool> {
     let own = own_key(context, name)?;
     if load(context, name, LATEST)?.is_none() || settings.replaces(context, own.as_deref())? {
         let Some(version) =
-            adopted(encrypt(&context.as_root(), name, settings.key.as_deref()).await)?
+            adopted(encrypt(&context.as_root(), name, settings.key.as_deref(), None).await)?
         else {
             return Ok(false);
         };
@@ -204,22 +276,30 @@ async fn refresh(context: &Context, name: &str) -> Result<bool> {
         .map(|()| true)
 }
 
-async fn settings(context: &Context, name: &str) -> Result<Option<Settings>> {
-    let uri = format!("{LAMBDA_PATH}/{}/configuration", percent::encode(name));
-    let Some(response) = context
+async fn configuration(
+    context: &Context,
+    name: &str,
+    qualifier: Option<&str>,
+) -> Result<Option<Value>> {
+    let query = qualifier
+        .map(|it| format!("?Qualifier={}", percent::encode(it)))
+        .unwrap_or_default();
+    let uri = format!(
+        "{LAMBDA_PATH}/{}/configuration{query}",
+        percent::encode(name)
+    );
+    let response = context
         .fetch(Request::get(uri), String::new())
         .await
-        .optional()?
-    else {
-        return Ok(None);
-    };
-    Settings::new(
-        context,
-        name,
-        Value::Null,
-        parse_json(response.body())?.non_empty("KMSKeyArn"),
-    )
-    .map(Some)
+        .optional()?;
+    response.map(|it| parse_json(it.body())).transpose()
+}
+
+async fn settings(context: &Context, name: &str) -> Result<Option<Settings>> {
+    let found = configuration(context, name, None).await?;
+    found
+        .map(|it| Settings::new(context, name, Value::Null, it.non_empty("KMSKeyArn")))
+        .transpose()
 }
 
 fn own_key(context: &Context, name: &str) -> Result<Option<String>> {
@@ -233,13 +313,9 @@ async fn mirror_role(context: &Context, arn: &str) -> Result<()> {
         return Ok(());
     };
     let iam = context.for_service("iam");
-    let found = iam
-        .call_as_root("GetRole", &json!({ "RoleName": name }))
-        .await;
-    let Some(role) = found.unless_absent()? else {
+    let Some(role) = role::get_role(context, arn).await? else {
         return Ok(());
     };
-    let role = Element::parse(&role)?;
     let trust = percent::decode_lossy(role.find_text("AssumeRolePolicyDocument"));
     let parameters = [
         ("RoleName", name),
@@ -252,7 +328,12 @@ async fn mirror_role(context: &Context, arn: &str) -> Result<()> {
         .map(drop)
 }
 
-async fn encrypt(context: &Context, name: &str, customer_key: Option<&str>) -> Result<Version> {
+async fn encrypt(
+    context: &Context,
+    name: &str,
+    customer_key: Option<&str>,
+    role: Option<FunctionToken>,
+) -> Result<Version> {
     let plaintext: [u8; 32] = (&mut OsEntropy as &mut dyn Entropy).array();
     let pairs = json!({ "aws:lambda:FunctionArn": context.arn("function:", name) });
     let data_key = context
@@ -263,12 +344,26 @@ async fn encrypt(context: &Context, name: &str, customer_key: Option<&str>) -> R
             pairs,
         )
         .await?;
-    let grant = match customer_key {
-        Some(_) => Some(context.kms().grant_decrypt(&data_key).await?),
-        None => None,
+    let grant = match (customer_key, &role) {
+        (Some(_), Some(role)) => {
+            let constraints = json!({ "EncryptionContextEquals": data_key.encryption_context });
+            let (kms, operations) = (context.kms(), ["Decrypt", "RetireGrant"]);
+            Some(
+                kms.grant_to(
+                    &role.session_arn(),
+                    &data_key.key_arn,
+                    constraints,
+                    &operations,
+                )
+                .await?,
+            )
+        }
+        (Some(_), None) => Some(context.kms().grant_decrypt(&data_key).await?),
+        (None, _) => None,
     };
     Ok(Version {
         data_key: Some(data_key),
+        grantee: role.filter(|_| grant.is_some()),
         grant,
         revision: new_uuid(),
     })
@@ -310,12 +405,12 @@ async fn replace(
 ) -> Result<()> {
     let previous: Option<Version> = context.store().get(record)?;
     context.store().put(record, &version).await?;
-    if let Some(grant) = previous.and_then(|it| it.grant)
+    if let Some(previous) = previous
         && versions(context, name)?
             .iter()
-            .all(|(_, it)| it.grant.as_ref() != Some(&grant))
+            .all(|(_, it)| it.grant != previous.grant)
     {
-        context.retire(&grant).await;
+        previous.retire_grant(context).await?;
     }
     Ok(())
 }
@@ -345,11 +440,30 @@ async fn invoke(call: &Call, name: &str, qualifier: &str) -> Reply {
         Some(Version {
             data_key: Some(data_key),
             grant: Some(_),
+            grantee,
             revision,
         }) => {
-            let cold_start = async { context.kms_as_grantee().decrypt(&data_key).await.map(drop) };
+            let (session, role_id) = match grantee {
+                Some(role) => {
+                    let session = role
+                        .assume(context)
+                        .await?
+                        .ok_or_else(|| not_assumable(403))?;
+                    // A recreated role has another id, which its grant does not name.
+                    (Some(session), role.unique_id(context).await?)
+                }
+                None => (None, String::new()),
+            };
+            let kms = session
+                .as_ref()
+                .map_or(context.kms_as_grantee(), Context::kms);
+            let cold_start = async { kms.decrypt(&data_key).await.map(drop) };
             context
-                .cached(format!("warm {revision} {qualifier}"), WARM_MS, cold_start)
+                .cached(
+                    format!("warm {revision} {qualifier} {role_id}"),
+                    WARM_MS,
+                    cold_start,
+                )
                 .await
                 .map_kms(invocation_error)?;
         }
@@ -361,6 +475,7 @@ async fn invoke(call: &Call, name: &str, qualifier: &str) -> Reply {
 
 /// Sets the key of a function's configuration, and hides variables that the caller cannot decrypt.
 async fn show(call: &Call, configuration: &mut Value) -> Result<()> {
+    hide_token(configuration);
     let context = &call.context;
     let Some(version) = load(
         context,
@@ -389,6 +504,20 @@ async fn show(call: &Call, configuration: &mut Value) -> Result<()> {
 }
 
 impl Version {
+    /// The grant of a role that is gone stays, as on AWS.
+    async fn retire_grant(&self, context: &Context) -> Result<()> {
+        match (&self.grant, &self.grantee) {
+            (Some(grant), Some(role)) => {
+                if let Some(session) = role.assume(context).await? {
+                    drop(session.kms().retire(grant).await.split_kms()?);
+                }
+            }
+            (Some(grant), None) => context.retire(grant).await,
+            (None, _) => {}
+        }
+        Ok(())
+    }
+
     fn customer_key(&self) -> Option<&str> {
         Some(&self.grant.as_ref()?.key_arn)
     }

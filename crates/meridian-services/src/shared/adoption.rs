@@ -12,6 +12,7 @@ use super::{
     inventory::{self, Entry, Inventory},
     is_read,
     stacks::{self, Declarations},
+    trust,
 };
 use crate::{
     Call,
@@ -177,33 +178,45 @@ async fn apply(context: &Context, record: &str, now: Inventory, scope: Scope) ->
         .chain(changed.map(|(_, it)| (it, true)))
         .collect();
     // A policy may name a role that comes later.
+    let mut is_lenient = false;
     while !due.is_empty() {
         let mut refused = Vec::new();
         for &(entry, exists) in &due {
-            match apply_entry(context, entry, exists, scope).await {
+            match apply_entry(context, (entry, exists), scope, is_lenient).await {
                 Err(error @ (Error::Kms(_) | Error::Emulator(_))) => {
                     refused.push(((entry, exists), error))
                 }
                 result => result?,
             }
         }
-        if refused.len() == due.len() {
+        let is_stuck = refused.len() == due.len();
+        if is_stuck && is_lenient {
             for ((entry, _), error) in refused.drain(..) {
                 context
                     .front
                     .note_unshared(&format!("{}:{}", context.service, entry.create), &error);
             }
         }
+        is_lenient = is_stuck;
         due = refused.into_iter().map(|(change, _)| change).collect();
     }
     context.store().put(record, &now).await
 }
 
-async fn apply_entry(context: &Context, entry: &Entry, exists: bool, scope: Scope) -> Result<()> {
+/// With `is_lenient`, a trust policy loses the principals that the cluster still does not know.
+async fn apply_entry(
+    context: &Context,
+    (entry, exists): (&Entry, bool),
+    scope: Scope,
+    is_lenient: bool,
+) -> Result<()> {
     let action = if exists { &entry.create } else { &entry.delete };
-    match change(context, action, &entry.input).await.split_kms()? {
+    match change(context, action, &entry.input, is_lenient)
+        .await
+        .split_kms()?
+    {
         Err(error) if error.message.contains("already exists") => match scope {
-            Scope::Everything => change(context, &entry.update, &entry.input).await,
+            Scope::Everything => change(context, &entry.update, &entry.input, is_lenient).await,
             _ => Ok(()),
         },
         Err(error) if exists || !["NoSuchEntity", "NotFoundException"].contains(&&*error.code) => {
@@ -213,7 +226,7 @@ async fn apply_entry(context: &Context, entry: &Entry, exists: bool, scope: Scop
     }
 }
 
-async fn change(context: &Context, action: &str, input: &Value) -> Result<()> {
+async fn change(context: &Context, action: &str, input: &Value, is_lenient: bool) -> Result<()> {
     match (context.service.as_str(), action) {
         (_, "") => return Ok(()),
         ("kms", _) => {
@@ -238,5 +251,10 @@ async fn change(context: &Context, action: &str, input: &Value) -> Result<()> {
         }
         _ => {}
     }
-    context.change_iam(action, input.clone()).await.map(drop)
+    match is_lenient {
+        true => trust::change_iam(context, action, input.clone())
+            .await
+            .map(drop),
+        false => context.change_iam(action, input.clone()).await.map(drop),
+    }
 }

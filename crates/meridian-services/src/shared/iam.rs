@@ -8,13 +8,14 @@ use http::{Request, Response};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-use super::{IDS, Relay, access_keys, in_time, inventory, is_read, refusal, with_body};
+use super::{IDS, Relay, access_keys, in_time, inventory, is_read, refusal, trust, with_body};
 use crate::{
     context::{Caller, Context, api_version},
     error::{Error, Result, ResultExt},
     form::Form,
     json::JsonExt,
     protocol::FORM_TYPE,
+    services::lambda::role::SESSIONS,
     xml::Element,
 };
 
@@ -81,6 +82,9 @@ pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
     match refusal(&ours).as_ref().map(|it| it.code.as_str()) {
         Some("InvalidAction") => {
             let theirs = forward(context, &form).await?;
+            if action == "AssumeRoleWithSAML" {
+                relay.front.count_unchecked("sts:AssumeRoleWithSAML");
+            }
             access_keys::note_session(context, form.text("RoleArn"), theirs.body()).await?;
             return Ok(theirs);
         }
@@ -253,7 +257,7 @@ async fn repeat_in_cluster(
         let member = action.replace("Create", "") + "Id";
         input.set("UniqueId", Element::parse(theirs)?.find_text(&member));
     }
-    let ours = context.change_iam(action, input).await?;
+    let ours = trust::change_iam(context, action, input).await?;
     if action != "CreateAccessKey" {
         return Ok(None);
     }
@@ -311,6 +315,7 @@ impl Context {
 
     async fn note_iam_change(&self) {
         self.front.note_change();
+        self.front.cache.remove_all(SESSIONS);
         self.front.drop_in.current_regions.lock().await.clear();
     }
 

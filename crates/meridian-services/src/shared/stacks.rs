@@ -194,6 +194,7 @@ fn note_computed(context: &Context, what: &str) {
 fn key_property(kind: &str) -> Option<(&str, &str, &str)> {
     Some(match kind {
         "AWS::DynamoDB::Table" => ("dynamodb", "TableName", "/SSESpecification/KMSMasterKeyId"),
+        "AWS::ECR::Repository" => ("ecr", "RepositoryName", "/EncryptionConfiguration/KmsKey"),
         "AWS::Lambda::Function" => ("lambda", "FunctionName", "/KmsKeyArn"),
         "AWS::Logs::LogGroup" => ("logs", "LogGroupName", "/KmsKeyId"),
         "AWS::S3::Bucket" => ("s3", "BucketName", BUCKET_KEY),

@@ -164,6 +164,7 @@ impl UploadForm {
         }
         Ok(Context {
             caller: Some(Caller {
+                secret: None,
                 access_key_id: claim.access_key_id,
                 session_token: claim.session_token,
             }),

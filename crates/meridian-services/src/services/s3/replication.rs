@@ -14,13 +14,13 @@ use super::{Bucket, Encryption, Location, RECORD, SSE, is_metadata};
 use crate::{
     Call, Front,
     call::Reply,
-    context::{Caller, Context, own_request},
+    context::{Context, own_request},
     emulator::read_success,
     error::{Error, KeyProblem, KmsError, Result, ResultExt},
     form::Form,
     full,
     headers::HeadersExt,
-    protocol::{FORM_TYPE, new_uuid},
+    protocol::new_uuid,
     xml::Element,
 };
 
@@ -405,37 +405,12 @@ impl Job {
 
     /// Returns `context` with a session of the replication role as its caller.
     async fn assume_role(&self, context: &Context) -> Result<Context> {
-        let form = Form::new(&[
-            ("Action", "AssumeRole"),
-            ("Version", "2011-06-15"),
-            ("RoleArn", &self.role),
-            ("RoleSessionName", "s3-replication"),
-        ]);
-        let request = Request::post("/")
-            .header("content-type", FORM_TYPE)
-            .header("x-meridian-source-account", self.owner.to_string())
-            .header(
-                "x-meridian-source-arn",
-                format!("arn:aws:s3:::{}", self.source.bucket),
-            );
-        let response = context
-            .front
-            .call_cluster(
-                &context.region,
-                "sts",
-                "s3.amazonaws.com",
-                request,
-                form.to_string(),
-            )
-            .await?;
-        if !response.status().is_success() {
-            return Err(failure(403, "AssumeRoleNotPermitted"));
-        }
-        let session = Element::parse(response.body())?;
-        let caller = Caller {
-            access_key_id: session.find_text("AccessKeyId").to_owned(),
-            session_token: Some(session.find_text("SessionToken").to_owned()),
-        };
+        let source = format!("arn:aws:s3:::{}", self.source.bucket);
+        let owner = context.in_account(self.owner).for_service("s3");
+        let caller = owner
+            .assume_role(&self.role, "s3-replication", &source)
+            .await;
+        let caller = caller.map_kms(|_| failure(403, "AssumeRoleNotPermitted"))?;
         Ok(Context {
             caller: Some(caller),
             ..context.clone()
