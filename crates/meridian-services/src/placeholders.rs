@@ -120,7 +120,8 @@ impl Placeholders {
         sign_again(request, (id, secret, None), region, service)
     }
 
-    /// Returns the request that asks a node who has signed this KMS request. See [`signer_account`].
+    /// Returns the request that asks a node who has signed this KMS request. See
+    /// [`signer_account`].
     pub fn signature_check(&self, head: &Parts, body: &[u8]) -> Option<Request<Bytes>> {
         // A node verifies the claim for whichever service it names.
         Credential::of(head).filter(|it| it.service == "kms")?;

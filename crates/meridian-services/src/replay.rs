@@ -48,7 +48,8 @@ pub struct Checkpoint {
 pub(crate) struct Replay {
     recording: Option<Vec<Exchange>>,
     recorded_bytes: usize,
-    /// Whether the recording continues after a checkpoint. At a limit it ends, and no request fails.
+    /// Whether the recording continues after a checkpoint. At a limit it ends, and no request
+    /// fails.
     is_endless: bool,
     to_emulator: Ids,
     from_emulator: Ids,

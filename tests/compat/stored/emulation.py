@@ -7,6 +7,7 @@ import json
 import pathlib
 import sys
 import tempfile
+from typing import Any
 
 from compat.stored import archive
 from compat.stored.clock import Clock
@@ -24,7 +25,7 @@ WORDS = ("orders", "invoices", "tokens", "audit")
 
 def write(release: str, home: pathlib.Path) -> None:
     root = home / "fixture"
-    manifest = {"written_at": Clock().now().isoformat(), "regions": {}}
+    manifest: dict[str, Any] = {"written_at": Clock().now().isoformat(), "regions": {}}
     with network.isolated(home), Emulation(home).ready(MERIDIAN_PERSIST=root / VOLUME):
         for region in REGIONS:
             kms = caller()("kms", region, user_agent="fixtures")

@@ -106,8 +106,8 @@ impl CallFaults {
             .collect()
     }
 
-    /// Whether a fault selects KMS requests to `region`, but not those to `other`. With `is_outage`,
-    /// it must select them all.
+    /// Whether a fault selects KMS requests to `region`, but not those to `other`. With
+    /// `is_outage`, it must select them all.
     pub(crate) fn tells_apart(&self, region: &Region, other: &Region, is_outage: bool) -> bool {
         let whole = |region| Asked {
             region: Some(region),

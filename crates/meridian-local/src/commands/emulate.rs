@@ -223,7 +223,8 @@ async fn serve(
     add_regions(plan, unfinished, dir, &cluster).await?;
 
     if let Some(seed) = seed {
-        let (account, region) = (&local_kms.key_id, &local_kms.region);
+        let account = &local_kms.key_id;
+        let region = &local_kms.region;
         let seed = seed.with_default_region(region);
         seed.apply_as(account, dir, &cluster).await?;
         keep_through_resets(dir, &cluster, plan.local_kms.seed.as_deref(), true).await?;

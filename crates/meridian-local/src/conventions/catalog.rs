@@ -15,7 +15,6 @@ pub(super) struct VariableGroup {
 const PERSIST: &str =
     "the emulators' data is neither read nor written; MERIDIAN_PERSIST=DIR keeps the keys";
 const OVERRIDDEN: &str = "its value is invalid, or another variable overrides it";
-const NO_PROFILES: &str = "pass the profile's variables directly";
 const NEW_HOOKS_WIN: &str =
     "the old hook directory is used only if /etc/localstack/init has no hooks";
 const SIGNED_REGION: &str =
@@ -72,7 +71,11 @@ pub(super) const VARIABLES: [VariableGroup; 21] = [
         "",
         "that directory has no files, or /etc/localstack/init has hooks",
     ),
-    localstack("CONFIG_PROFILE CONFIG_DIR", "default", NO_PROFILES),
+    localstack(
+        "CONFIG_PROFILE CONFIG_DIR",
+        "default",
+        "pass the profile's variables directly",
+    ),
     localstack(
         "PERSISTENCE DATA_DIR LEGACY_PERSISTENCE PERSISTENCE_SINGLE_FILE LEGACY_DIRECTORIES \
          SNAPSHOT_SAVE_STRATEGY SNAPSHOT_LOAD_STRATEGY SNAPSHOT_FLUSH_INTERVAL AUTO_LOAD_POD",
@@ -88,14 +91,13 @@ pub(super) const VARIABLES: [VariableGroup; 21] = [
 ];
 
 /// Each directory, with the advice that is shown if it is ignored.
-pub(super) const MOUNTS: [(&str, &str); 9] = [
+pub(super) const MOUNTS: [(&str, &str); 8] = [
     (
         "/etc/localstack/init",
         "hooks are files in its `ready.d` whose names end in .sh or .py",
     ),
     ("/docker-entrypoint-initaws.d", NEW_HOOKS_WIN),
     ("/init", "name the seed file in KMS_SEED_PATH"),
-    ("/root/.localstack", NO_PROFILES),
     ("/etc/localstack/init-pods.d", PERSIST),
     ("/var/lib/localstack", PERSIST),
     ("/tmp/localstack", PERSIST),

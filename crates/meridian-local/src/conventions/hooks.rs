@@ -270,7 +270,8 @@ fn command_for(path: &Path, copy: &mut NamedTempFile) -> io::Result<Command> {
     Ok(command)
 }
 
-/// Gives the hook the variables, functions and directory that the earlier ones have left in `state`.
+/// Gives the hook the variables, functions and directory that the earlier ones have left in
+/// `state`.
 fn sourcing(path: &Path, copy: &mut NamedTempFile, state: &NamedTempFile) -> io::Result<Command> {
     const CARRY: &str = r#"_state=$1; shift; set -a; . "$_state"
         trap '{ export -p; declare -f; printf "cd %q\n" "$PWD"; } >"$_state"' EXIT"#;

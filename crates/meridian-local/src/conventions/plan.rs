@@ -161,7 +161,8 @@ impl EmulationPlan {
         Some(self.local_kms.port).filter(|port| !self.localstack_ports.contains(port))
     }
 
-    /// Returns a warning for each of the emulators' directories that is in use, but not by this plan.
+    /// Returns a warning for each of the emulators' directories that is in use, but not by this
+    /// plan.
     pub(crate) fn ignored_mounts(&self, is_in_use: impl Fn(&Path) -> bool) -> Vec<String> {
         let hooks = self.has_hooks.then(|| INIT_DIR.into());
         let used = [
@@ -195,7 +196,8 @@ impl LocalKmsPlan {
             names.push("LOCALSTACK_KMS_SEED_PATH");
         }
         let named = variables.parse(&names, "/init/seed.yaml", str::parse::<PathBuf>)?;
-        // local-kms runs in `/`. Reading a seed that cannot be examined fails later, with the reason.
+        // local-kms runs in `/`. Reading a seed that cannot be examined fails later, with the
+        // reason.
         let seed = [named.clone(), Path::new("/").join(&named)]
             .into_iter()
             .find(|it| exists(it).unwrap_or(true));

@@ -133,7 +133,8 @@ async fn use_key(context: &Context, name: &str, is_pull: bool) -> Result<bool> {
     let Some(repository) = load(context, name)? else {
         return Ok(true);
     };
-    let (arn, kms) = (arn(context, name), context.kms_as_grantee());
+    let arn = arn(context, name);
+    let kms = context.kms_as_grantee();
     let data_key = match repository.data_key.filter(|_| is_pull) {
         Some(data_key) => data_key,
         // A pull also gets here, for images that were pushed past the front.

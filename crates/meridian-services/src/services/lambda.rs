@@ -347,7 +347,8 @@ async fn encrypt(
     let grant = match (customer_key, &role) {
         (Some(_), Some(role)) => {
             let constraints = json!({ "EncryptionContextEquals": data_key.encryption_context });
-            let (kms, operations) = (context.kms(), ["Decrypt", "RetireGrant"]);
+            let kms = context.kms();
+            let operations = ["Decrypt", "RetireGrant"];
             Some(
                 kms.grant_to(
                     &role.session_arn(),

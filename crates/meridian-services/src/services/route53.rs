@@ -53,7 +53,8 @@ pub(super) fn route(call: &mut Call) {
 
 pub(super) async fn handle(call: &Call) -> Reply {
     let segment = |at: usize| percent::decode_lossy(segments(call).get(at).unwrap_or(&""));
-    let (id, name) = (segment(1), segment(2));
+    let id = segment(1);
+    let name = segment(2);
     let id = id.rsplit('/').next().unwrap_or_default();
     match call.operation() {
         "GetChange" => match id
@@ -88,7 +89,8 @@ async fn create(call: &Call) -> Reply {
         .rsplit('/')
         .next()
         .unwrap_or_default();
-    let (name, reference) = (input.text("Name"), input.text("CallerReference"));
+    let name = input.text("Name");
+    let reference = input.text("CallerReference");
     let _lock = call.context.front.signing_zones.lock().await;
     let hosted = HostedZone::find(call, id).await?;
     let mut zone = load(&hosted.context, &hosted.arn)?;
@@ -172,7 +174,8 @@ impl HostedZone {
     }
 
     async fn new_key(&self, zone: &Zone, input: &Element) -> Result<SigningKey> {
-        let (name, arn) = (input.text("Name"), input.text("KeyManagementServiceArn"));
+        let name = input.text("Name");
+        let arn = input.text("KeyManagementServiceArn");
         let status = match input.text("Status") {
             "ACTIVE" => KeyStatus::Active,
             "INACTIVE" => KeyStatus::Inactive,

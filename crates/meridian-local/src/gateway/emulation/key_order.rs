@@ -128,32 +128,33 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        #[test]
-        fn pages_of_any_size_have_each_key_once_in_the_order_of_creation_also_after_a_restart(
-            created in proptest::collection::vec("[a-f]", 0..12),
-            limit in 1..5_usize,
-        ) {
-            let directory = tempfile::tempdir().unwrap();
-            let open = || KeyOrder::open(directory.path().join("order")).unwrap();
-            let mut expected = Vec::new();
-            for arn in &created {
-                open().add(arn);
-                expected.retain(|it| it != arn);
-                expected.push(arn.clone());
-            }
-            expected.push("0-managed".to_owned());
-            let keys = Vec::from_iter(expected.iter().rev().map(|it| json!({ "KeyArn": it })));
-            let (mut listed, mut after) = (Vec::new(), None);
-            loop {
-                let page = lock(&open().ranks).page(keys.clone(), after.as_deref(), limit);
-                listed.extend(page["Keys"].as_array().unwrap().iter().map(|it| text_at(it, "/KeyArn").to_owned()));
-                after = text_at(&page, "/NextMarker").strip_prefix(MARKER).map(str::to_owned);
-                prop_assert_eq!(page["Truncated"] == true, after.is_some());
-                if after.is_none() {
-                    break;
+            #[test]
+            fn pages_of_any_size_have_each_key_once_in_the_order_of_creation_also_after_a_restart(
+                created in proptest::collection::vec("[a-f]", 0..12),
+                limit in 1..5_usize,
+            ) {
+                let directory = tempfile::tempdir().unwrap();
+                let open = || KeyOrder::open(directory.path().join("order")).unwrap();
+                let mut expected = Vec::new();
+                for arn in &created {
+                    open().add(arn);
+                    expected.retain(|it| it != arn);
+                    expected.push(arn.clone());
                 }
+                expected.push("0-managed".to_owned());
+                let keys = Vec::from_iter(expected.iter().rev().map(|it| json!({ "KeyArn": it })));
+    let mut listed = Vec::new();
+    let mut after = None;
+                loop {
+                    let page = lock(&open().ranks).page(keys.clone(), after.as_deref(), limit);
+                    listed.extend(page["Keys"].as_array().unwrap().iter().map(|it| text_at(it, "/KeyArn").to_owned()));
+                    after = text_at(&page, "/NextMarker").strip_prefix(MARKER).map(str::to_owned);
+                    prop_assert_eq!(page["Truncated"] == true, after.is_some());
+                    if after.is_none() {
+                        break;
+                    }
+                }
+                prop_assert_eq!(listed, expected);
             }
-            prop_assert_eq!(listed, expected);
         }
-    }
 }

@@ -93,10 +93,8 @@ impl Gateway {
                 known
             }
             ("CreateAlias", "AlreadyExistsException") if is_repeated => {
-                let (alias, target) = (
-                    text_at(&call.input, "/AliasName"),
-                    text_at(&call.input, "/TargetKeyId"),
-                );
+                let alias = text_at(&call.input, "/AliasName");
+                let target = text_at(&call.input, "/TargetKeyId");
                 let known = json_of(
                     call.send_other("DescribeKey", &json!({ "KeyId": alias }))
                         .await?
@@ -140,7 +138,8 @@ impl Gateway {
 }
 
 impl Emulation {
-    /// Gives an alias such as `alias/aws/s3` an ordinary key, as LocalStack does, and repeats the call.
+    /// Gives an alias such as `alias/aws/s3` an ordinary key, as LocalStack does, and repeats the
+    /// call.
     async fn create_managed_key(&self, call: &NodeCall<'_>) -> Option<Response<Bytes>> {
         let service = key_ids::named_keys(&call.input).find_map(|name| {
             let service = name.rsplit(':').next()?.strip_prefix("alias/aws/")?;

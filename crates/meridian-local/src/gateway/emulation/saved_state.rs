@@ -24,8 +24,8 @@ pub(super) struct SavedState {
 }
 
 impl Gateway {
-    /// Saves the cluster and the emulator, and returns a warning if only the cluster could be saved.
-    /// At the end of a start, a snapshot that a hook has taken stays.
+    /// Saves the cluster and the emulator, and returns a warning if only the cluster could be
+    /// saved. At the end of a start, a snapshot that a hook has taken stays.
     pub(crate) async fn save_state(
         self: Arc<Self>,
         is_start: bool,

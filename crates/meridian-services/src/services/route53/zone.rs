@@ -178,7 +178,8 @@ impl SigningKey {
             &wire_name(zone_name),
             &self.record_data(),
         ]));
-        let (tag, public_key) = (self.tag(), STANDARD.encode(&self.public_key));
+        let tag = self.tag();
+        let public_key = STANDARD.encode(&self.public_key);
         let status = match self.status {
             KeyStatus::Active => "ACTIVE",
             KeyStatus::Inactive => "INACTIVE",
