@@ -1,5 +1,6 @@
 """Functions act as their roles, and ECR and Route 53 obey their keys."""
 
+import concurrent.futures
 import contextlib
 import io
 import json
@@ -16,7 +17,7 @@ from harness.daemons import free_port
 from harness.emulation import TOKEN, Emulation, caller
 from harness.fixtures import serve
 from harness.services import FAR, HOME, Caller, EmulatorProcess, allow, emulator_command, fails, policy, unique
-from harness.stacks import deploy, resource
+from harness.stacks import assume, deploy, resource
 
 ACCOUNTS = {"moto": "123456789012", "ministack": "000000000000"}
 DNSSEC = "dnssec-route53.amazonaws.com"
@@ -174,7 +175,9 @@ def test_a_function_acts_as_its_role_and_its_token_stays_hidden(ministack):
     with fails("InvalidParameterValueException", "cannot be assumed"):
         account.function(account.role(unique(), service="ec2"))
     assert account.invoke(account.function(f"arn:aws:iam::{account.number}:role/absent")).endswith(":root")
-    assert any("its role" in it for it in account.unchecked())
+    direct = {"Variables": {"AWS_ENDPOINT_URL": account.cluster.status()["services"]["emulator"]}}
+    account.invoke(account.function(denying, Environment=direct))
+    assert [count for name, count in account.unchecked().items() if "its role" in name] == [2]
 
 
 def test_a_recreated_role_cannot_use_the_functions_grant_until_it_is_set_again(ministack):
@@ -190,10 +193,11 @@ def test_a_recreated_role_cannot_use_the_functions_grant_until_it_is_set_again(m
     account.role(role)
     with fails("KMSAccessDeniedException", status=502):
         account.invoke(name)
-    account.admin("lambda").update_function_configuration(FunctionName=name, Role=arn)
+    for other in (account.role(unique(), statement("Deny", "kms:*", Resource="*")), arn):
+        account.admin("lambda").update_function_configuration(FunctionName=name, Role=other)
     assert account.invoke(name) == session
     account.admin("lambda").delete_function(FunctionName=name)
-    assert len(account.grants(key)) == 1
+    assert account.grants(key) == []
 
 
 def test_a_repository_makes_uses_and_retires_its_grants(account):
@@ -257,7 +261,9 @@ def test_other_repositories_are_adopted_or_counted(account):
         "Images": resource("AWS::ECR::Repository", RepositoryName=declared, EncryptionConfiguration=configuration)
     }
     deploy(account.admin, unique(), {"Resources": template})
-    account.pull(names[0])
+    with concurrent.futures.ThreadPoolExecutor(4) as pool:
+        list(pool.map(account.pull, [names[0]] * 4))
+    assert len(account.grants(key)) == 2
     account.kms.disable_key(KeyId=key)
     for name in names:
         with fails("KmsException", "DisabledException"):
@@ -337,7 +343,15 @@ def test_a_role_that_trusts_a_saml_provider_can_be_named_and_keeps_its_denial(ac
     )
     declared = unique()
     template = {"Role": resource("AWS::IAM::Role", RoleName=declared, AssumeRolePolicyDocument=json.loads(trust))}
+    trusting = policy(
+        statement("Allow", "sts:AssumeRole", Principal={"AWS": f"arn:aws:iam::{account.number}:role/{declared}"})
+    )
+    template["Chained"] = resource(
+        "AWS::IAM::Role", RoleName=f"a{declared}", AssumeRolePolicyDocument=json.loads(trusting)
+    )
     deploy(account.admin, unique(), {"Resources": template})
+    first = assume(known, f"arn:aws:iam::{account.number}:role/{declared}")
+    assume(first, f"arn:aws:iam::{account.number}:role/a{declared}")
     created = account.iam.create_role(RoleName=unique(), AssumeRolePolicyDocument=trust)["Role"]["Arn"]
     account.iam.create_user(UserName=later.rpartition("/")[2])
     account.iam.attach_user_policy(UserName=later.rpartition("/")[2], PolicyArn=assuming(account))
@@ -397,10 +411,17 @@ def test_a_restart_keeps_the_new_state_also_without_drop_in(binary, tmp_path):
         contextlib.contextmanager(serve)(cluster, "--services", emulator.url, "--gateway-port", port),
     ):
         wait_until(emulator.is_listening, "MiniStack listens", timeout_s=180)
-        check = make_all(Account(Caller(cluster.gateway(), "test"), ACCOUNTS["ministack"]))
+        account = Account(Caller(cluster.gateway(), "test"), ACCOUNTS["ministack"])
+        check, role = make_all(account), account.role(unique())
         cluster.down()
         cluster.up()
         check()
+        token = f"meridian-function;arn:aws:lambda:{HOME}:{'0' * 12}:function:f;{role}"
+        assert Caller(cluster.gateway(), "0" * 12, "test", token)("sts").get_caller_identity()["Arn"].endswith("/f_")
+        with fails("SignatureDoesNotMatch", status=403):
+            Caller(cluster.gateway(), "0" * 12, "wrong", token)("s3").list_buckets()
+        with fails("InvalidClientTokenId", status=403):
+            Caller(cluster.gateway(), "1" * 12, "test", token)("sts").get_caller_identity()
 
 
 @pytest.mark.full

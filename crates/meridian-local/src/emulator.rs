@@ -52,6 +52,7 @@ impl Cluster {
                 .account
                 .map(|default| self.serving.account.unwrap_or(default)),
             is_strict: plan.strict,
+            is_own_emulator: plan.command.is_some(),
             shares_key_ids: !plan.is_run_by_owner,
         })
     }

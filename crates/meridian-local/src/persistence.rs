@@ -6,6 +6,8 @@ use std::{
     fs::{self, File, TryLockError},
     os::unix::fs::symlink,
     path::Path,
+    thread::sleep,
+    time::{Duration, Instant},
 };
 
 use crate::{
@@ -22,6 +24,7 @@ use crate::{
 
 /// The user's directory may also have an emulator's files.
 const SUBDIRECTORY: &str = "meridian";
+const END_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A persistent cluster that no other start may open.
 pub(crate) struct Persistence {
@@ -45,9 +48,7 @@ impl Persistence {
         if !dir.cluster_file().exists() {
             create(&dir, spec)?;
         }
-        Cluster::open(&dir)?
-            .nodes()
-            .for_each(|(node, _)| end_leftover(&dir, &node));
+        end_nodes(&dir)?;
         snapshot::finish_reset(&dir)?;
         // A reset must not go back to before the keys of the last start.
         let mut outdated = vec![dir.snapshot(), dir.ready_snapshot()];
@@ -83,6 +84,20 @@ impl Persistence {
         };
         symlink(self.dir.root(), path).map_err(io_error("create the link", path))
     }
+}
+
+/// The nodes of a start that was killed a moment ago may still have their files and their ports.
+fn end_nodes(dir: &DataDir) -> Result<(), Error> {
+    let deadline = Instant::now() + END_TIMEOUT;
+    for (node, plan) in Cluster::open(dir)?.nodes() {
+        end_leftover(dir, &node);
+        // If another program has a port, the start says so.
+        while ![plan.api, plan.cluster].into_iter().all(ports::is_free) && Instant::now() < deadline
+        {
+            sleep(Duration::from_millis(10));
+        }
+    }
+    Ok(())
 }
 
 /// Creates the cluster under another name first, so that it is whole or absent.

@@ -255,6 +255,7 @@ impl Call {
             session_token: claim.session_token.clone(),
             secret: None,
         });
+        self.context = self.context.clone().with_function_role().await?;
         let stream = self
             .take_stream()
             .map(|body| payload::verified(body, declared, &self.context.front, claim));

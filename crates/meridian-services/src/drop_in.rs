@@ -191,13 +191,12 @@ impl Front {
             .region
             .parse()
             .unwrap_or(self.settings.default_region.clone());
-        // Whoever is near may also use the root's well-known secret.
-        if let Some(function) = FunctionToken::of(credential).filter(|_| peer.is_near) {
-            return function.context(self, service, &region).await.map(Some);
-        }
         let Some(default) = self.settings.drop_in.filter(|_| peer.is_trusted) else {
             return Ok(None);
         };
+        if let Some(function) = FunctionToken::of(id, credential.token.as_deref()) {
+            return function.context(self, service, &region).await.map(Some);
+        }
         let context = Context::new(self, service, &region, account.unwrap_or(default));
         let kind = KeyKind::of(id);
         if matches!(kind, KeyKind::Named | KeyKind::Issued)

@@ -13,7 +13,7 @@ use std::{
     collections::BTreeMap,
     io,
     path::Path,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicBool},
     time::Duration,
 };
 use tokio::time::{sleep, timeout};
@@ -27,7 +27,7 @@ use crate::{
     error::{Error, Result},
     json::JsonExt,
     key_access, lock,
-    services::s3::replication,
+    services::{lambda::role::FunctionToken, s3::replication},
     shared::adoption::Adoption,
     store::Store,
 };
@@ -73,6 +73,8 @@ pub struct FrontSettings {
     pub drop_in: Option<AccountId>,
     /// Whether a read that cannot be checked is refused.
     pub is_strict: bool,
+    /// Whether Meridian has started the emulator, and so has pointed its functions at the front.
+    pub is_own_emulator: bool,
     /// Whether CreateKey may be changed to take the emulator's id. Its retries then differ.
     pub shares_key_ids: bool,
 }
@@ -90,6 +92,10 @@ pub struct Front {
     pub(crate) replicating: tokio::sync::Mutex<()>,
     /// Shared by SQS senders until they have stored the data keys of their messages.
     pub(crate) sending_messages: tokio::sync::RwLock<()>,
+    /// Whether any function has sent a request, which shows that they do not bypass the front.
+    pub(crate) has_seen_function: AtomicBool,
+    /// Held while a repository gets or loses its grants.
+    pub(crate) granting_repositories: tokio::sync::Mutex<()>,
     /// Held while the record of a hosted zone is read and replaced.
     pub(crate) signing_zones: tokio::sync::Mutex<()>,
     report: Mutex<ServicesReport>,
@@ -124,6 +130,8 @@ impl Front {
             cache: Cache::default(),
             replicating: Default::default(),
             sending_messages: Default::default(),
+            has_seen_function: Default::default(),
+            granting_repositories: Default::default(),
             signing_zones: Default::default(),
             report: Mutex::new(ServicesReport {
                 emulator: url,
@@ -221,7 +229,12 @@ impl Front {
         region: &Region,
         claim: &SignatureClaim,
     ) -> Result<(AccountId, Timestamp)> {
-        let Verification { signer, time } = self.query_region(region, Some(claim)).await?;
+        // A function signs with its account's key, which has no token.
+        let mut claim = claim.clone();
+        claim
+            .session_token
+            .take_if(|it| FunctionToken::of(&claim.access_key_id, Some(it)).is_some());
+        let Verification { signer, time } = self.query_region(region, Some(&claim)).await?;
         let signer =
             signer.ok_or_else(|| Error::Internal("the node ignored the signature".into()))?;
         Ok((signer.map_err(Error::Rejected)?, time))

@@ -148,7 +148,7 @@ impl Placeholders {
         // The front gives a function its role.
         if given
             .as_ref()
-            .is_some_and(|it| FunctionToken::of(it).is_some())
+            .is_some_and(|it| FunctionToken::of(&it.id, it.token.as_deref()).is_some())
         {
             return None;
         }

@@ -28,6 +28,7 @@ use crate::{
     json::JsonExt,
     placeholders::sign_again,
     protocol::{Credential, FORM_TYPE, Protocol},
+    services::lambda::role::FunctionToken,
     xml::Element,
 };
 
@@ -79,7 +80,7 @@ impl Front {
                 adoption::catch_up(placeholder.as_ref().unwrap_or(&anyone)),
             )
             .await;
-            let relay = Relay {
+            let mut relay = Relay {
                 front: self,
                 head,
                 body,
@@ -87,6 +88,22 @@ impl Front {
                 placeholder,
                 sender,
             };
+            let token = relay
+                .credential
+                .as_ref()
+                .and_then(|it| FunctionToken::of(&it.id, it.token.as_deref()));
+            if token.is_some()
+                && relay.placeholder.is_none()
+                && let Some(context) = relay.context().await
+            {
+                let context = Context {
+                    caller: relay.caller(),
+                    ..context
+                };
+                // Any other caller keeps the token, which a node then refuses.
+                relay.placeholder =
+                    Some(context.with_function_role().await?).filter(Context::has_own_session);
+            }
             match relay.credential.as_ref().map(|it| it.service.as_str()) {
                 Some("iam" | "sts") => iam::relay(&relay).await,
                 Some("kms") => keys::relay(relay).await,
@@ -207,6 +224,10 @@ impl Relay<'_> {
 }
 
 impl Context {
+    fn has_own_session(&self) -> bool {
+        self.caller.as_ref().is_some_and(|it| it.secret.is_some())
+    }
+
     /// Calls KMS, IAM or STS in the cluster. Any refusal is an [`Error::Kms`].
     pub(crate) async fn call_as(&self, signer: &str, action: &str, input: &Value) -> Result<Bytes> {
         let request = Request::post("/");

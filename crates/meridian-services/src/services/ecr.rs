@@ -1,6 +1,6 @@
 //! ECR, which uses a repository's key under two grants.
 
-use http::Response;
+use http::{Method, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -51,13 +51,7 @@ pub(super) async fn is_registry_route(call: &Call) -> Result<bool> {
 pub(super) async fn handle(call: &Call) -> Reply {
     let context = &call.context;
     if context.caller.is_none() {
-        // Such a request names neither its account nor its Region.
-        let name = format!("ecr:{} /v2/", call.head.method);
-        match call.head.method.is_safe() {
-            true => context.front.unchecked_read(&name)?,
-            false => context.front.count_unchecked(&name),
-        }
-        return call.forward().await;
+        return forward_registry_route(call).await;
     }
     let input = call.input()?;
     let name = input.text("repositoryName");
@@ -80,8 +74,28 @@ pub(super) async fn handle(call: &Call) -> Reply {
     }
 }
 
+/// Such a request names neither its account nor its Region, so its key cannot be checked.
+async fn forward_registry_route(call: &Call) -> Reply {
+    let context = &call.context;
+    let counter = format!("ecr:{} /v2/", call.head.method);
+    let name = call
+        .head
+        .uri
+        .path()
+        .trim_start_matches("/v2/")
+        .rsplitn(3, '/')
+        .nth(2);
+    let found = settings(context, name.unwrap_or_default()).await?;
+    match call.head.method == Method::GET && found.is_none_or(|it| it.key.is_some()) {
+        true => context.front.unchecked_read(&counter)?,
+        false => context.front.count_unchecked(&counter),
+    }
+    call.forward().await
+}
+
 async fn create(call: &Call, name: &str, mut input: Value) -> Reply {
     let context = &call.context;
+    let _lock = context.front.granting_repositories.lock().await;
     let mut repository = None;
     if let Some(key) = key_of(&input).map(str::to_owned) {
         let granted = grant(context, name, &key).await.map_kms(translate)?;
@@ -106,6 +120,7 @@ async fn create(call: &Call, name: &str, mut input: Value) -> Reply {
 
 async fn delete(call: &Call, name: &str) -> Reply {
     let context = &call.context;
+    let _lock = context.front.granting_repositories.lock().await;
     let response = call.exchange().await?;
     let repository = load(context, name)?;
     context.store().remove(&arn(context, name)).await?;
@@ -158,6 +173,7 @@ async fn use_key(context: &Context, name: &str, is_pull: bool) -> Result<bool> {
 
 /// Adopts a repository that a stack, an earlier release or a request past the front has created.
 async fn refresh(context: &Context, name: &str) -> Result<bool> {
+    let _lock = context.front.granting_repositories.lock().await;
     let Some(settings) = settings(context, name).await? else {
         return replace(context, name, None).await.map(|()| true);
     };

@@ -77,20 +77,6 @@ pub(super) async fn handle(call: &Call) -> Reply {
     let (name, qualifier) = split_name(&named);
     let qualifier = qualifier.or(call.form.non_empty("Qualifier"));
     if call.operation.starts_with("Invoke") {
-        let current = configuration(context, name, qualifier)
-            .await?
-            .unwrap_or_default();
-        match FunctionToken::injected_in(&current) {
-            Some(token) => drop(
-                token
-                    .assume(context)
-                    .await?
-                    .ok_or_else(|| not_assumable(403))?,
-            ),
-            None => context
-                .front
-                .count_unchecked("lambda:Invoke, whose own calls do not use its role"),
-        }
         if !refresh(context, name).await.map_kms(invocation_error)? {
             call.unchecked_read()?;
         }
@@ -142,9 +128,10 @@ async fn configure(call: &Call, name: &str) -> Result<http::Response<Value>> {
     }
     let previous = load(context, name, LATEST)?.filter(|_| !is_new);
     let (role, forwarded) = with_role(context, name, &input, is_new).await?;
-    // On AWS too, setting the role again replaces the grant of a role that was recreated.
-    let needs_new_grant =
-        input.get("Role").is_some() && previous.as_ref().is_some_and(|it| it.grant.is_some());
+    let needs_new_grant = input.non_empty("Role").is_some()
+        && previous
+            .as_ref()
+            .is_some_and(|it| it.grant.is_some() && it.grantee != role);
     let mut version = None;
     if is_new
         || needs_new_grant
@@ -219,7 +206,7 @@ async fn with_role(
     let Some(role) = FunctionToken::find(context, name, setting("Role")).await? else {
         return Ok((None, keep_variables(input, &current, had_token)));
     };
-    let is_assumable = role.assume(context).await?.is_some();
+    let is_assumable = role.is_assumable(context).await?;
     // A stack would not know of the token, and other runtimes do not read it.
     let acts_as_role =
         (is_new || had_token || input.get("Role").or(input.get("Runtime")).is_some())
@@ -418,6 +405,15 @@ async fn replace(
 
 async fn invoke(call: &Call, name: &str, qualifier: &str) -> Reply {
     let context = &call.context;
+    let current = configuration(context, name, Some(qualifier))
+        .await?
+        .unwrap_or_default();
+    let token = FunctionToken::injected_in(&current);
+    if let Some(token) = &token
+        && !token.is_assumable(context).await?
+    {
+        return Err(not_assumable(403));
+    }
     let mut version = load(context, name, qualifier)?;
     if version.is_none() {
         let uri = format!(
@@ -471,7 +467,13 @@ async fn invoke(call: &Call, name: &str, qualifier: &str) -> Reply {
         Some(_) => {}
         None => call.unchecked_read()?,
     }
-    call.forward().await
+    let response = call.forward().await;
+    if token.is_none() || role::may_bypass_front(call, &current) {
+        context
+            .front
+            .count_unchecked("lambda:Invoke, whose own calls do not use its role");
+    }
+    response
 }
 
 /// Sets the key of a function's configuration, and hides variables that the caller cannot decrypt.
@@ -505,13 +507,21 @@ async fn show(call: &Call, configuration: &mut Value) -> Result<()> {
 }
 
 impl Version {
-    /// The grant of a role that is gone stays, as on AWS.
     async fn retire_grant(&self, context: &Context) -> Result<()> {
         match (&self.grant, &self.grantee) {
             (Some(grant), Some(role)) => {
-                if let Some(session) = role.assume(context).await? {
-                    drop(session.kms().retire(grant).await.split_kms()?);
+                // The role may be gone, or deny itself KMS. The grant's account can retire it too.
+                for caller in role
+                    .assume(context)
+                    .await?
+                    .into_iter()
+                    .chain([context.as_root()])
+                {
+                    if caller.kms().retire(grant).await.split_kms()?.is_ok() {
+                        return Ok(());
+                    }
                 }
+                tracing::warn!(key = grant.key_arn, "cannot retire the grant of a function");
             }
             (Some(grant), None) => context.retire(grant).await,
             (None, _) => {}

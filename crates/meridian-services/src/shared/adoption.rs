@@ -179,12 +179,16 @@ async fn apply(context: &Context, record: &str, now: Inventory, scope: Scope) ->
         .collect();
     // A policy may name a role that comes later.
     let mut is_lenient = false;
+    let mut incomplete_roles = Vec::new();
     while !due.is_empty() {
         let mut refused = Vec::new();
         for &(entry, exists) in &due {
             match apply_entry(context, (entry, exists), scope, is_lenient).await {
                 Err(error @ (Error::Kms(_) | Error::Emulator(_))) => {
                     refused.push(((entry, exists), error))
+                }
+                Ok(()) if is_lenient && exists && entry.create == "CreateRole" => {
+                    incomplete_roles.push(entry)
                 }
                 result => result?,
             }
@@ -199,6 +203,10 @@ async fn apply(context: &Context, record: &str, now: Inventory, scope: Scope) ->
         }
         is_lenient = is_stuck;
         due = refused.into_iter().map(|(change, _)| change).collect();
+    }
+    // One of them may trust another that was created after it.
+    for entry in incomplete_roles {
+        change(context, &entry.update, &entry.input, true).await?;
     }
     context.store().put(record, &now).await
 }

@@ -6,15 +6,16 @@
 
 use kms_types::{Region, percent};
 use serde_json::{Value, json};
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use crate::{
-    Front,
+    Call, Front,
     cache::MINUTE_MS,
     context::{Caller, Context, arn_account},
     error::{Error, Result, ResultExt},
+    headers::HeadersExt,
     json::JsonExt,
-    protocol::Credential,
+    placeholders::is_issued_key,
     shared::trust::UNREADABLE,
     xml::Element,
 };
@@ -26,15 +27,16 @@ pub(crate) const SESSIONS: &str = "function session ";
 const SESSION_MS: u64 = 5 * MINUTE_MS;
 
 /// A function with its role.
-#[derive(Clone, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, PartialEq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct FunctionToken {
     function_arn: String,
     role_arn: String,
 }
 
 impl FunctionToken {
-    pub(crate) fn of(credential: &Credential) -> Option<Self> {
-        Self::parse(credential.token.as_deref()?)
+    /// An issued access key has an identity of its own, whatever token comes with it.
+    pub(crate) fn of(key_id: &str, token: Option<&str>) -> Option<Self> {
+        Self::parse(token.filter(|_| !is_issued_key(key_id))?)
     }
 
     /// Returns the token that a function's configuration has.
@@ -118,6 +120,14 @@ impl FunctionToken {
         }))
     }
 
+    /// Asks a Region that is already there, because a drop-in adds one only for a key.
+    pub(super) async fn is_assumable(&self, context: &Context) -> Result<bool> {
+        let present = context
+            .in_region(context.front.present(&context.region).as_str())
+            .await?;
+        Ok(self.assume(&present).await?.is_some())
+    }
+
     /// Returns the context of a request that the function's code has sent.
     pub(crate) async fn context(
         &self,
@@ -125,6 +135,7 @@ impl FunctionToken {
         service: &str,
         region: &Region,
     ) -> Result<Context> {
+        front.has_seen_function.store(true, Relaxed);
         let account = arn_account(&self.function_arn).ok_or_else(|| not_assumable(403))?;
         let context = Context::background(front, service, region, account).await?;
         self.assume(&context)
@@ -144,6 +155,49 @@ impl FunctionToken {
         variables.entry(VARIABLE).or_insert(token.into());
         input.set("Environment", json!({ "Variables": variables }));
     }
+}
+
+impl Context {
+    /// Gives a verified request its function's role, if it has such a token. Only the account's
+    /// root can name one, because it could also create that function.
+    pub(crate) async fn with_function_role(self) -> Result<Self> {
+        let caller = self
+            .caller
+            .as_ref()
+            .filter(|it| it.access_key_id == self.account.to_string());
+        let token =
+            caller.and_then(|it| FunctionToken::of(&it.access_key_id, it.session_token.as_deref()));
+        match token.filter(|it| arn_account(&it.function_arn) == Some(self.account)) {
+            Some(token) => {
+                token
+                    .context(&self.front, &self.service, &self.region)
+                    .await
+            }
+            None => Ok(self),
+        }
+    }
+}
+
+/// Whether the function's requests may miss the front, which then cannot check them.
+pub(super) fn may_bypass_front(call: &Call, configuration: &Value) -> bool {
+    let front = &call.context.front;
+    let port = |url: &str| {
+        url.trim_end_matches('/')
+            .rsplit(':')
+            .next()
+            .map(str::to_owned)
+    };
+    let own_port = call.head.headers.text("host").and_then(port);
+    let mut variables = configuration
+        .member("Environment")
+        .member("Variables")
+        .as_object()
+        .into_iter()
+        .flatten();
+    !front.settings.is_own_emulator && !front.has_seen_function.load(Relaxed)
+        || variables.any(|(name, url)| {
+            name.starts_with("AWS_ENDPOINT_URL") && url.as_str().and_then(port) != own_port
+        })
 }
 
 /// Returns the cluster's role with the name in this ARN.

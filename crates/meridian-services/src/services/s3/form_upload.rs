@@ -162,14 +162,15 @@ impl UploadForm {
                 "Invalid according to Policy: Policy expired.",
             ));
         }
-        Ok(Context {
+        let signed = Context {
             caller: Some(Caller {
                 secret: None,
                 access_key_id: claim.access_key_id,
                 session_token: claim.session_token,
             }),
             ..context.in_account(account)
-        })
+        };
+        signed.with_function_role().await
     }
 
     /// Adds a data key to the form if the object needs one.
