@@ -1,5 +1,6 @@
 """Functions act as their roles, and ECR and Route 53 obey their keys."""
 
+import base64
 import concurrent.futures
 import contextlib
 import io
@@ -178,6 +179,48 @@ def test_a_function_acts_as_its_role_and_its_token_stays_hidden(ministack):
     direct = {"Variables": {"AWS_ENDPOINT_URL": account.cluster.status()["services"]["emulator"]}}
     account.invoke(account.function(denying, Environment=direct))
     assert [count for name, count in account.unchecked().items() if "its role" in name] == [2]
+
+
+def test_a_condition_tells_the_functions_of_a_role_apart(ministack):
+    account, key, role = ministack, ministack.key(), unique()
+    arn = account.role(role)
+    allowed, other = account.function(arn), account.function(arn)
+    source = {"lambda:SourceFunctionArn": f"arn:aws:lambda:{HOME}:{account.number}:function:{allowed}"}
+    document = policy(statement("Allow", "kms:Encrypt", Resource="*", Condition={"ArnEquals": source}))
+    account.iam.put_role_policy(RoleName=role, PolicyName="keys", PolicyDocument=document)
+    assert account.invoke(allowed, key=key).endswith(allowed)
+    assert account.invoke(other, key=key) == "AccessDeniedException"
+
+
+def test_a_private_zone_cannot_be_signed(account):
+    private = {"HostedZoneConfig": {"PrivateZone": True}, "VPC": {"VPCRegion": HOME, "VPCId": "vpc-1"}}
+    zone = account.admin("route53").create_hosted_zone(Name="in.example", CallerReference=unique(), **private)
+    key = account.signing_key(allow(DNSSEC, "DescribeKey", "GetPublicKey", "Sign"))
+    with fails("InvalidArgument", "private"):
+        account.add_signing_key(zone["HostedZone"]["Id"], key)
+
+
+@pytest.mark.slow
+def test_an_unsigned_saml_login_gives_an_unchecked_session_of_the_role(moto):
+    provider = f"arn:aws:iam::{moto.number}:saml-provider/idp"
+    trust = policy(statement("Allow", "sts:AssumeRoleWithSAML", Principal={"Federated": provider}))
+    role = moto.iam.create_role(RoleName=unique(), AssumeRolePolicyDocument=trust)["Role"]["Arn"]
+    attributes = "".join(
+        f'<Attribute Name="https://aws.amazon.com/SAML/Attributes/{name}"><AttributeValue>{it}</AttributeValue></Attribute>'
+        for name, it in [("RoleSessionName", "ann"), ("Role", f"{role},{provider}")]
+    )
+    assertion = (
+        '<samlp:Response xmlns:samlp="urn:oasis:names:tc:SAML:2.0:protocol">'
+        '<Assertion xmlns="urn:oasis:names:tc:SAML:2.0:assertion"><Subject><NameID>ann</NameID></Subject>'
+        f"<AttributeStatement>{attributes}</AttributeStatement></Assertion></samlp:Response>"
+    )
+    login = {"RoleArn": role, "PrincipalArn": provider, "SAMLAssertion": base64.b64encode(assertion.encode()).decode()}
+    issued = moto.admin("sts").assume_role_with_saml(**login)["Credentials"]
+    session = Caller(moto.admin.endpoint, issued["AccessKeyId"], issued["SecretAccessKey"], issued["SessionToken"])
+    session("kms").encrypt(KeyId=moto.key(allow(role, "Encrypt")), Plaintext=b"x")
+    with fails("AccessDeniedException"):
+        session("kms").encrypt(KeyId=moto.key(), Plaintext=b"x")
+    assert moto.unchecked()["sts:AssumeRoleWithSAML"] == 1
 
 
 def test_a_recreated_role_cannot_use_the_functions_grant_until_it_is_set_again(ministack):

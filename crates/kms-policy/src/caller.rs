@@ -53,6 +53,8 @@ pub struct SessionFacts {
     pub source_identity: Option<String>,
     /// The token that the session was issued for, if AssumeRoleWithWebIdentity issued it.
     pub web_identity: Option<WebIdentity>,
+    /// `lambda:SourceFunctionArn`, if Lambda has assumed the role for a function.
+    pub function_arn: Option<String>,
 }
 
 impl Caller {
@@ -161,6 +163,9 @@ impl SessionFacts {
         }
         if let Some(identity) = &self.web_identity {
             describe_web_identity(identity, context);
+        }
+        if let Some(arn) = &self.function_arn {
+            context.add("lambda:SourceFunctionArn", arn.as_str());
         }
     }
 }

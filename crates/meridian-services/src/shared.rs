@@ -107,6 +107,7 @@ impl Front {
             match relay.credential.as_ref().map(|it| it.service.as_str()) {
                 Some("iam" | "sts") => iam::relay(&relay).await,
                 Some("kms") => keys::relay(relay).await,
+                None if peer.is_trusted => iam::relay_unsigned(&relay).await,
                 _ => relay.send().await,
             }
         };

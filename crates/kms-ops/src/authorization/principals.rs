@@ -64,6 +64,11 @@ pub(crate) fn attached(principal: &Principal, credential: &CredentialRef, view: 
                 Principal::WebIdentity(identity) => Some(identity.clone()),
                 _ => None,
             },
+            function_arn: session
+                .issuer
+                .service()
+                .filter(|it| it.name == "lambda.amazonaws.com")
+                .and_then(|it| it.on_behalf_of.as_ref()?.source_arn.clone()),
         }),
     }
 }

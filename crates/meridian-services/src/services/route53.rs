@@ -33,6 +33,7 @@ struct HostedZone {
     context: Context,
     name: String,
     arn: String,
+    is_private: bool,
 }
 
 pub(super) fn route(call: &mut Call) {
@@ -136,6 +137,9 @@ impl HostedZone {
             context: call.context.in_region(KEY_REGION).await?,
             name: name.content.clone(),
             arn: zone_arn(id),
+            is_private: found
+                .text("HostedZone/Config/PrivateZone")
+                .eq_ignore_ascii_case("true"),
         })
     }
 
@@ -186,6 +190,12 @@ impl HostedZone {
                 ));
             }
         };
+        if self.is_private {
+            return Err(Error::client(
+                "InvalidArgument",
+                "A private hosted zone cannot be signed.",
+            ));
+        }
         zone.check_addition(name, arn)?;
         if arn_region(arn) != KEY_REGION {
             return Err(Error::client(

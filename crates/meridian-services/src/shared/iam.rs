@@ -10,15 +10,17 @@ use std::collections::BTreeSet;
 
 use super::{IDS, Relay, access_keys, in_time, inventory, is_read, refusal, trust, with_body};
 use crate::{
-    context::{Caller, Context, api_version},
+    context::{Caller, Context, api_version, arn_account},
     error::{Error, Result, ResultExt},
     form::Form,
     json::JsonExt,
+    placeholders::is_from_web_page,
     protocol::FORM_TYPE,
     services::lambda::role::SESSIONS,
     xml::Element,
 };
 
+const SAML_LOGIN: &str = "AssumeRoleWithSAML";
 const AWS_POLICY: &str = "::aws:policy/";
 /// The path of the cluster's copies of the AWS managed policies that it lacks.
 const COPIES: &str = "/aws-managed-copy/";
@@ -80,14 +82,7 @@ pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
             .iter()
             .any(|it| form.text(it).contains(AWS_POLICY));
     match refusal(&ours).as_ref().map(|it| it.code.as_str()) {
-        Some("InvalidAction") => {
-            let theirs = forward(context, &form).await?;
-            if action == "AssumeRoleWithSAML" {
-                relay.front.count_unchecked("sts:AssumeRoleWithSAML");
-            }
-            access_keys::note_session(context, form.text("RoleArn"), theirs.body()).await?;
-            return Ok(theirs);
-        }
+        Some("InvalidAction") => return emulator_only(context, &form).await,
         Some("NoSuchEntity") if prefers_emulator || names_aws_policy => {
             return emulator_first(context, &form).await;
         }
@@ -102,6 +97,37 @@ pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
         _ => {}
     }
     Ok(ours)
+}
+
+/// SDKs do not sign AssumeRoleWithSAML. Its access keys work only under `--drop-in`.
+pub(super) async fn relay_unsigned(relay: &Relay<'_>) -> Result<Response<Bytes>> {
+    let mut form = Form::default();
+    form.add_encoded(&relay.body);
+    let is_login = form.text("Action") == SAML_LOGIN
+        && relay.front.is_drop_in()
+        && !is_from_web_page(&relay.head.headers);
+    match arn_account(form.text("RoleArn")).filter(|_| is_login) {
+        Some(account) => {
+            let context = Context::new(
+                &relay.front,
+                "sts",
+                &relay.front.settings.default_region,
+                account,
+            );
+            emulator_only(&context, &form).await
+        }
+        None => relay.send().await,
+    }
+}
+
+/// Serves an action that the cluster lacks.
+async fn emulator_only(context: &Context, form: &Form) -> Result<Response<Bytes>> {
+    let theirs = forward(context, form).await?;
+    if form.text("Action") == SAML_LOGIN {
+        context.front.count_unchecked("sts:AssumeRoleWithSAML");
+    }
+    access_keys::note_session(context, form.text("RoleArn"), theirs.body()).await?;
+    Ok(theirs)
 }
 
 /// Only the emulator has instance profiles and login profiles, which block a deletion on AWS.
