@@ -1,5 +1,6 @@
 """docs/operate/deploy.md works when pasted: three machines, one disk lost, then all of them."""
 
+import json
 import re
 import shutil
 import subprocess
@@ -19,6 +20,7 @@ class Shell:
 
     def __init__(self, folder):
         self.folder, self.servers, self.typed = folder, {}, 0
+        self.is_recovering = False
         programs = folder / "bin"
         programs.mkdir()
         (programs / "meridian").symlink_to(settings.BINARY)
@@ -49,8 +51,21 @@ class Shell:
         raise AssertionError(f"{commands}\n{''.join(printed)}")
 
     def paste(self, block: str) -> str:
-        """A server runs in a terminal of its own."""
+        """A server runs in a terminal of its own, and `recover` waits until the servers have started."""
+        if block.startswith("meridian recover"):
+            # The flag takes the place of typing the plan's id.
+            self.run(f"{block.strip()} --json >plan.json </dev/null || test $? = 1")
+            plan = json.loads((self.folder / "plan.json").read_text())["plan"]["id"]
+            log = self.folder / "recover.log"
+            log.touch()
+            self.run(f"{block.strip()} --confirm {plan} --timeout 90s >{log} 2>&1 </dev/null &")
+            wait_until(lambda: "Copy each directory" in log.read_text(), "the node directories are written")
+            self.is_recovering = True
+            return ""
         if not block.startswith("meridian server"):
+            if self.is_recovering:
+                self.is_recovering = False
+                block = f"wait $! || true; cat recover.log\n{block}"
             return self.run(block)
         self.typed += 1
         node = re.search(r"us-east-1-node-(\d)", block)[1]
@@ -100,7 +115,8 @@ def test_the_page_works_when_pasted(binary, tmp_path):
         wait_until(lambda: "alias/first" in shell.run("aws kms list-aliases --output text"), "it serves")
         shell.run("meridian backup create --output backups")  # The page must work with several backups.
         shell.lose("1", "2", "3")
-        assert "hello" in section("Restore after losing all disks")
+        printed = section("Recover after losing all disks")
+        assert "Recovered." in printed and "hello" in printed, printed
         assert shell.run("aws kms list-keys --output text; aws kms list-aliases --output text") == keys
         assert shell.run("meridian region status").count("alarm") == 0
     finally:

@@ -32,7 +32,7 @@ RUN_ELSEWHERE = [
     ("docs/test/services.md#Examples", 7, "test_services_front.py::test_the_examples_of_the_manual_run"),
     ("docs/operate/deploy.md#Start a Region", 7, FIRST_DEPLOYMENT),
     ("docs/operate/deploy.md#Replace a lost disk", 2, FIRST_DEPLOYMENT),
-    ("docs/operate/deploy.md#Restore after losing all disks", 5, FIRST_DEPLOYMENT),
+    ("docs/operate/deploy.md#Recover after losing all disks", 5, FIRST_DEPLOYMENT),
     (
         "docs/integrate/storage.md#LUKS volumes",
         4,
