@@ -40,13 +40,16 @@ class VaultNode:
             return bool(self.call(path))
         return False
 
-    def rate(self, path: str, members: dict, connections: int, seconds: int) -> float:
-        """Returns requests per second. `%d` in `path` becomes a new name for each request."""
+    def script(self, path: str, members: dict) -> str:
+        """Returns wrk's script for a request. `%d` in `path` becomes a new name for each request."""
         body, path = json.dumps(members), path.replace("%d", f"{uuid.uuid4().hex}-%d")
-        leader = self.call("sys/leader")["leader_address"]
         head = f"Host: {self.address}\r\nX-Vault-Token: {self.token}\r\nContent-Length: {len(body)}\r\n"
-        script = wrk.NUMBERED % json.dumps(f"POST /v1/{path} HTTP/1.1\r\n{head}\r\n{body}")
-        result = wrk.run_script(self.url, script + wrk.COUNT_REDIRECTS, connections, seconds)
+        return wrk.NUMBERED % json.dumps(f"POST /v1/{path} HTTP/1.1\r\n{head}\r\n{body}") + wrk.COUNT_REDIRECTS
+
+    def rate(self, path: str, members: dict, connections: int, seconds: int) -> float:
+        """Returns requests per second."""
+        leader = self.call("sys/leader")["leader_address"]
+        result = wrk.run_script(self.url, self.script(path, members), connections, seconds)
         # This write queues behind the requests in flight, which would slow down the next turn.
         self.call(f"transit/keys/{uuid.uuid4().hex}", {})
         assert self.call("sys/leader")["leader_address"] == leader, "Vault's leader has changed"

@@ -77,6 +77,8 @@ pub struct Decider {
     pub keyring: Arc<RegionKeyRing>,
     /// What the configuration allows.
     pub settings: Arc<Settings>,
+    /// Apart from the heavy ones, so that a signature does not wait for a new RSA key.
+    medium: HeavyPool,
     heavy: HeavyPool,
     queues: ChangeQueues,
     /// None in a simulation.
@@ -91,6 +93,7 @@ impl Decider {
             group,
             keyring,
             settings,
+            medium: HeavyPool::new(),
             heavy: HeavyPool::new(),
             key_stores: None,
         }
@@ -201,7 +204,8 @@ impl Decider {
         *facts = AuditFacts::default();
         let decision = match call.request.weight() {
             Weight::Light => prepare(call, &view, &*self.keyring, &self.settings, facts),
-            Weight::Heavy => Box::pin(self.prepare_heavy(call, facts)).await,
+            Weight::Medium => Box::pin(self.prepare_in(&self.medium, call, facts)).await,
+            Weight::Heavy => Box::pin(self.prepare_in(&self.heavy, call, facts)).await,
         };
         match decision {
             Err(Error::KeyStore(KeyStoreError::WouldBlock { store, backend })) => {
@@ -271,9 +275,14 @@ impl Decider {
 
     /// Decides in the pool, on a view that is taken once it has a place there: waiting does not age
     /// it.
-    async fn prepare_heavy(&self, call: &Call, facts: &mut AuditFacts) -> Result<Decision, Error> {
+    async fn prepare_in(
+        &self,
+        pool: &HeavyPool,
+        call: &Call,
+        facts: &mut AuditFacts,
+    ) -> Result<Decision, Error> {
         let given_up = |GivenUp| Error::Internal("the computation was aborted; retry");
-        let place = self.heavy.place().await.map_err(given_up)?;
+        let place = pool.place().await.map_err(given_up)?;
         let call = call.clone();
         let view = self.view().await?;
         let keyring = self.keyring.clone();

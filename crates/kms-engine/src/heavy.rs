@@ -1,4 +1,4 @@
-//! Decisions that compute for milliseconds to seconds, such as drawing an RSA key. They may use
+//! Decisions with public-key cryptography, such as signing or drawing an RSA key. They may use
 //! every processor, on threads that yield to Raft and to other requests.
 
 use std::{
@@ -26,7 +26,7 @@ fn lower_priority() {
     if let Err(error) = kms_os::platform::lower_thread_priority(5) {
         static WARNED: Once = Once::new();
         WARNED.call_once(
-            || tracing::warn!(%error, "RSA operations run at the priority of all others"),
+            || tracing::warn!(%error, "public-key operations run at the priority of all others"),
         );
     }
 }

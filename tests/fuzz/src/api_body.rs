@@ -25,7 +25,7 @@ fn run(input: &[u8]) {
     let operation = named.unwrap_or(Operation::ALL[any]);
     match kms_http::fuzzing::operation(operation, body) {
         // RSA keys are not made by the thousand.
-        Ok(request) if request.weight() == Weight::Light => decide(request),
+        Ok(request) if request.weight() < Weight::Heavy => decide(request),
         Ok(_) => {}
         Err(error) => assert!(error.status < 500, "H1: {operation}: {error:?}"),
     }

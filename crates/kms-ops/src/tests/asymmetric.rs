@@ -709,34 +709,54 @@ fn keys_of_other_accounts_need_their_policy() {
 }
 
 #[test]
-fn only_work_with_private_rsa_keys_is_heavy() {
-    let algorithm = EncryptionAlgorithm::RsaesOaepSha1;
-    let rsa = |spec, usage| Request::from(create_key_of(spec, usage)).weight();
-    assert_eq!(rsa(KeySpec::Rsa4096, KeyUsage::SignVerify), Weight::Heavy);
-    assert_eq!(
-        rsa(KeySpec::EccNistP521, KeyUsage::SignVerify),
-        Weight::Light
-    );
-    let old = crate::create_key::Request {
-        customer_master_key_spec: Some(KeySpec::Rsa2048),
-        ..create_key()
-    };
-    assert_eq!(Request::from(old).weight(), Weight::Heavy);
-    let pair = |spec| Request::from(generate_data_key_pair(&"k", spec)).weight();
-    assert_eq!(pair(DataKeyPairSpec::Rsa2048), Weight::Heavy);
-    assert_eq!(pair(DataKeyPairSpec::MlKem1024), Weight::Light);
-    let signing = |algorithm| Request::from(sign(&"k", algorithm, MessageType::Raw, b"x")).weight();
-    assert_eq!(signing(SigningAlgorithm::RsassaPssSha256), Weight::Heavy);
-    assert_eq!(signing(SigningAlgorithm::MlDsaShake256), Weight::Light);
-    let opening = crate::decrypt::Request {
-        encryption_algorithm: Some(algorithm),
-        ..decrypt(b"x")
-    };
-    assert_eq!(Request::from(opening).weight(), Weight::Heavy);
+fn the_private_keys_of_every_spec_have_its_weight() {
+    for &spec in KeySpec::ALL {
+        let expected = match spec.as_str().split('_').next().unwrap() {
+            "RSA" => Weight::Heavy,
+            "SYMMETRIC" | "HMAC" => Weight::Light,
+            _ => Weight::Medium,
+        };
+        let old = crate::create_key::Request {
+            customer_master_key_spec: Some(spec),
+            ..create_key()
+        };
+        let mut requests = vec![Request::from(old)];
+        for &usage in spec.usages() {
+            requests.push(create_key_of(spec, usage).into());
+            for &algorithm in spec.signing_algorithms(usage) {
+                requests.push(sign(&"k", algorithm, MessageType::Raw, b"x").into());
+            }
+            for &algorithm in spec
+                .encryption_algorithms(usage)
+                .iter()
+                .filter(|_| !spec.is_china_only())
+            {
+                let encryption_algorithm = Some(algorithm);
+                requests.push(
+                    crate::decrypt::Request {
+                        encryption_algorithm,
+                        ..decrypt(b"x")
+                    }
+                    .into(),
+                );
+                let sealing = crate::encrypt::Request {
+                    encryption_algorithm,
+                    ..encrypt(&"k", b"x")
+                };
+                assert_eq!(
+                    Request::from(sealing).weight(),
+                    expected.min(Weight::Medium),
+                    "{spec}"
+                );
+            }
+        }
+        let pairs = DataKeyPairSpec::ALL
+            .iter()
+            .filter(|it| it.key_spec() == spec);
+        requests.extend(pairs.map(|&it| generate_data_key_pair(&"k", it).into()));
+        for request in requests {
+            assert_eq!(request.weight(), expected, "{spec}");
+        }
+    }
     assert_eq!(Request::from(decrypt(b"x")).weight(), Weight::Light);
-    let sealing = crate::encrypt::Request {
-        encryption_algorithm: Some(algorithm),
-        ..encrypt(&"k", b"x")
-    };
-    assert_eq!(Request::from(sealing).weight(), Weight::Light);
 }
