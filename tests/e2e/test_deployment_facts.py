@@ -121,6 +121,25 @@ def test_a_region_moves_while_the_kit_is_replaced_and_its_old_node_never_serves(
     site.run(*replace, output, "--confirm", "retire")
 
 
+def test_a_replacement_names_each_file_that_a_node_still_lacks(site):
+    [node], output = site.of(WEST), site.path("replacement")
+    node.kill()
+    # This is the name that `region prepare` gives it.
+    certificate = (node.directory / "node.pem").rename(node.directory / "node-1.pem")
+    node.config.write_text(node.config.read_text().replace('"node.pem"', '"node-1.pem"'))
+    site.start(node)
+    replace = ["kit", "replace", "--kit", site.kit, "--output", output]
+    said = site.fails(*replace)
+    assert f"node.pem replaces {certificate}" in said and f"ca.pem replaces {node.directory}/ca.pem" in said
+
+    for each in site.nodes:
+        for file in (output / each.directory.name).iterdir():
+            install(file, each.directory)
+    assert re.findall(r"\S+ replaces .*", site.fails(*replace)) == [f"node.pem replaces {certificate}"]
+    (node.directory / "node.pem").rename(certificate)
+    site.run(*replace, "--confirm", "retire")
+
+
 def test_an_old_snapshot_never_serves_as_a_clone_or_in_place(site):
     key, [node] = site.create_key(WEST), site.of(WEST)
     request = {"CiphertextBlob": site.encrypt(WEST, key)}

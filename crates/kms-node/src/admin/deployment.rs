@@ -8,7 +8,7 @@ use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{Admin, Reply, audited::Answer};
-use crate::{backup, node::regions::addresses};
+use crate::{backup, config::TlsFiles, node::regions::addresses};
 
 const MAX_SKEW_MS: u64 = 15 * 60_000;
 /// An active Region ticks every second.
@@ -129,12 +129,31 @@ impl Admin {
                 .map(encode)
                 .unwrap_or_default(),
             certificate: self.certificates.presented(),
+            tls_files: tls_files(&self.config.tls).collect(),
             backup_recipients: recipients.map(|key| key.id().to_string()).collect(),
             recovery_key: recovery_key
                 .map(|key| key.id().to_string())
                 .unwrap_or_default(),
         })
     }
+}
+
+/// Lets `kit replace` name the files that it replaces, and see which have arrived.
+fn tls_files(tls: &TlsFiles) -> impl Iterator<Item = (String, pb::ConfiguredFile)> {
+    let settings = [
+        ("ca", Some(&tls.ca)),
+        ("cert", Some(&tls.cert)),
+        ("issuer", tls.issuer.as_ref()),
+    ];
+    settings.into_iter().filter_map(|(setting, path)| {
+        let path = std::path::absolute(path?).ok()?;
+        let digest = kms_os::file::read(&path).map(|it| kms_crypto::sha256(&[&it]).to_vec());
+        let file = pb::ConfiguredFile {
+            path: path.display().to_string(),
+            sha256: digest.unwrap_or_default(),
+        };
+        Some((setting.to_owned(), file))
+    })
 }
 
 pub(super) fn refused(error: OrderError) -> AdminError {

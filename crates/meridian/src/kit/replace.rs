@@ -6,6 +6,7 @@
 use clap::Args;
 use kms_admin::{
     access::{Access, Contact},
+    admin_messages::ConfiguredFile,
     confirm::{ConfirmArgs, Cost},
     deployment::DeploymentView,
     is_retired,
@@ -263,7 +264,7 @@ fn open_successor(args: &ReplaceArgs, old: &Kit) -> Result<Kit, Failure> {
     Ok(new.ok_or_else(|| RecoveryError::OutputExists(args.output.clone()))?)
 }
 
-/// Writes the certificates that are missing, and returns the directories that are not installed.
+/// Writes the certificates that are missing, and describes those that are not installed.
 async fn nodes_to_update(
     args: &ReplaceArgs,
     access: &Access,
@@ -281,7 +282,8 @@ async fn nodes_to_update(
                 continue;
             }
             let mut node = access.operator().connect(&member.cluster).await?;
-            let presented = DeploymentView::of(&mut node).await?.reply.certificate;
+            let reply = DeploymentView::of(&mut node).await?.reply;
+            let presented = reply.certificate;
             let peer = TlsPeer::Node {
                 region: view.region.clone(),
                 node: member.node,
@@ -304,7 +306,82 @@ async fn nodes_to_update(
                 })?;
             }
             missing.push(format!("{} to {}", dir.display(), member.cluster));
+            let digest = |name: &str| {
+                Some(kms_crypto::sha256(&[
+                    &kms_os::file::read(&dir.join(name)).ok()?
+                ]))
+            };
+            let files = files_to_copy(|setting| reply.tls_files.get(setting), digest);
+            missing.extend(files.iter().map(|it| format!("  {it}")));
         }
     }
     Ok(missing)
+}
+
+/// Says which of a node's files each new one replaces, except for those that have arrived.
+fn files_to_copy<'a>(
+    configured: impl Fn(&str) -> Option<&'a ConfiguredFile>,
+    digest: impl Fn(&str) -> Option<[u8; 32]>,
+) -> Vec<String> {
+    let is_known = configured("cert").is_some();
+    let files = [
+        ("node.pem", "cert"),
+        ("ca.pem", "ca"),
+        ("issuer.pem", "issuer"),
+    ];
+    let mut lines = Vec::from_iter(files.into_iter().filter_map(|(name, setting)| {
+        let target = match configured(setting) {
+            Some(file) if digest(name).is_some_and(|it| file.sha256 == it) => return None,
+            Some(file) => file.path.clone(),
+            None if is_known => return None,
+            None => format!("the file in `[tls] {setting}`"),
+        };
+        let key = (setting == "issuer").then_some(", and issuer.key the key beside it");
+        Some(format!(
+            "{name} replaces {target}{}",
+            key.unwrap_or_default()
+        ))
+    }));
+    if lines.is_empty() {
+        lines.push(
+            "it has its files, but has not loaded them yet; `meridian status` shows any error"
+                .into(),
+        );
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lines(configured: &[(&str, &str, u8)]) -> Vec<String> {
+        let file = |path: &str, byte| ConfiguredFile {
+            path: path.into(),
+            sha256: vec![byte; 32],
+        };
+        let files = Vec::from_iter(
+            configured
+                .iter()
+                .map(|(setting, path, byte)| (*setting, file(path, *byte))),
+        );
+        files_to_copy(
+            |setting| Some(&files.iter().find(|it| it.0 == setting)?.1),
+            |_| Some([1; 32]),
+        )
+    }
+
+    #[test]
+    fn only_the_files_that_a_node_lacks_are_named_with_their_places() {
+        assert_eq!(
+            lines(&[("cert", "/m/node-1.pem", 0), ("ca", "/m/ca.pem", 1)]),
+            ["node.pem replaces /m/node-1.pem"]
+        );
+        assert_eq!(
+            lines(&[("cert", "/c", 1), ("ca", "/a", 1), ("issuer", "/i.pem", 0)]),
+            ["issuer.pem replaces /i.pem, and issuer.key the key beside it"]
+        );
+        assert!(lines(&[("cert", "/c", 1), ("ca", "/a", 1)])[0].contains("has not loaded"));
+        assert_eq!(lines(&[])[0], "node.pem replaces the file in `[tls] cert`");
+    }
 }
