@@ -79,8 +79,8 @@ def test_an_evicted_region_is_an_alarm_until_it_is_readmitted(tmp_path):
             site.create_key(EAST, WEST)
         site.kill(EAST)
         promoted = site.run(*PROMOTE, "--kit", site.kit)
-        assert f"If {WITNESS} is lost next:\n  fails: no majority" in promoted.stderr
-        assert f"holds only while {EAST} is lost" in promoted.stderr
+        outlook, details = promoted.stderr[promoted.stderr.index(f"While {EAST} is lost") :].splitlines()[:2]
+        assert WITNESS in outlook and "status --if-lost" in details and "lost next" not in promoted.stderr
         # Of so many keys, only the one that a failback needs is named.
         assert "This is the identity key" in promoted.stdout and key not in promoted.stdout
         site.kms(WEST).decrypt(KeyId="alias/app", CiphertextBlob=blob)

@@ -1,6 +1,7 @@
 """`meridian local` itself: what it starts, keeps, refuses and leaves behind."""
 
 import http.server
+import json
 import shutil
 import socket
 import threading
@@ -76,6 +77,8 @@ def test_another_program_on_the_port_of_a_node_is_not_taken_for_it(small):
         threading.Thread(target=other.serve_forever, daemon=True).start()
         failures = [small.local(*command, check=False) for command in (("start", region, "--wait"), ("heal", "--all"))]
         unawaited = small.local("start", region)
+        [warning] = json.loads(small.local("start", region, "--json").stdout)["warnings"]
+        assert warning.startswith(f"{region}/1 failed to start (its port {port}")
         node = small.nodes(region)[0]
         with pytest.raises(ClientError, match="ServiceUnavailableException") as call:
             gateway(small, region).list_keys()

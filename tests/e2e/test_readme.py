@@ -72,6 +72,7 @@ def test_the_quick_start(binary, tmp_path):
         assert result.returncode == 0, result.stdout + result.stderr
         assert "hello" in result.stdout.splitlines()
         assert "no node responds" not in result.stdout
+        assert "fails:" not in result.stderr and "Could not check" not in result.stderr, result.stderr
         assert result.stdout.count("  running  ready  ") == 9, result.stdout
         assert not list(temporary.iterdir())
         assert not data_dir.exists()

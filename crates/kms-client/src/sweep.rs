@@ -1,7 +1,11 @@
 //! Bounded concurrency and counted progress, for the commands that visit every key.
 
 use futures::{Stream, StreamExt, stream};
-use std::{cell::Cell, fmt, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    fmt,
+    time::Duration,
+};
 use tokio::{
     sync::{Mutex, Semaphore},
     time::Instant,
@@ -48,20 +52,33 @@ pub fn counted<T>(
 }
 
 /// Writes a whole line to standard error now and then, which suits a terminal and a job's log.
-pub struct Progress(Cell<Instant>);
+pub struct Progress {
+    since: Cell<Instant>,
+    last: RefCell<String>,
+}
 
 impl Progress {
     /// Work that ends within [`PROGRESS_INTERVAL`] from now prints nothing.
     pub fn start() -> Self {
-        Self(Cell::new(Instant::now()))
+        Self {
+            since: Cell::new(Instant::now()),
+            last: RefCell::default(),
+        }
     }
 
-    /// Prints `text` if a line is due.
+    /// Prints `text` if a line is due, and it differs from the last one.
     pub fn show(&self, text: fmt::Arguments<'_>) {
-        if self.0.get().elapsed() >= PROGRESS_INTERVAL {
-            self.0.set(Instant::now());
-            kms_os::say_err!("{text}");
+        if let Some(line) = self.due(text) {
+            kms_os::say_err!("{line}");
         }
+    }
+
+    fn due(&self, text: fmt::Arguments<'_>) -> Option<String> {
+        let line = (self.since.get().elapsed() >= PROGRESS_INTERVAL).then(|| text.to_string())?;
+        (self.last.replace(line.clone()) != line).then(|| {
+            self.since.set(Instant::now());
+            line
+        })
     }
 }
 
@@ -124,6 +141,17 @@ fn counter(what: impl fmt::Display, total: usize) -> impl FnMut() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_line_of_progress_is_not_repeated() {
+        let progress = Progress::start();
+        let mut shown = Vec::new();
+        for done in [0, 2, 2, 2, 3] {
+            shown.extend(progress.due(format_args!("{done} of 3")));
+            tokio::time::advance(PROGRESS_INTERVAL).await;
+        }
+        assert_eq!(shown, ["2 of 3", "3 of 3"]);
+    }
     use tokio::time::sleep;
 
     #[tokio::test]

@@ -51,6 +51,7 @@ pub async fn run(
     let progress = Progress::start();
     let total = journal.nodes().count();
     let mut has_secrets = false;
+    let mut shown = Vec::new();
     loop {
         let mut problems = Vec::new();
         let checks = journal.regions.iter().flat_map(|(region, written)| {
@@ -85,9 +86,10 @@ pub async fn run(
         if found.problems.is_empty() || began.elapsed() >= limit {
             return Ok(found);
         }
-        if Instant::now() >= progress_at {
+        if Instant::now() >= progress_at && found.problems != shown {
             progress_at = Instant::now() + PROGRESS_EVERY;
             kms_os::say_err!("Waiting for:\n  {}", found.problems.join("\n  "));
+            shown = found.problems;
         }
         sleep(PAUSE).await;
     }

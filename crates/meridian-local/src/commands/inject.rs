@@ -70,6 +70,13 @@ fn to_json(spec: &FaultSpec, record: &FaultRecord, warnings: &[String]) -> Value
         _ => Value::Null,
     };
     let [effect, details] = match &record.fault {
+        Fault::Process {
+            action: action @ Action::Start,
+            nodes,
+        } => [
+            json!({ "action": action }),
+            json!({ "nodes": names(nodes), "warnings": warnings }),
+        ],
         Fault::Process { action, nodes } => [
             json!({ "action": action }),
             json!({ "nodes": names(nodes) }),

@@ -12,7 +12,7 @@ use kms_admin::{
 use kms_os::{error::explain, say, say_err, span::Span, table::escape_text};
 use kms_risk::{
     facts::{DeploymentFacts, KEYS_PER_PAGE, RegionFacts},
-    forecast::{Forecast, Risk, if_lost},
+    forecast::{Forecast, if_lost},
 };
 use kms_types::Region;
 use meridian_drift::RegionEndpoints;
@@ -128,21 +128,17 @@ pub(super) async fn print_outlook(
     let facts = facts
         .inspect_err(|why| say_err!("Could not check the next loss: {}.", escape_text(why)))
         .ok()?;
-    if let Some(lost) = lost.filter(|it| facts.directory.voters.contains_key(*it)) {
-        say_err!("What follows holds only while {lost} is lost, and so not after a failback.");
-    }
-    for (lost, forecast) in forecast(&facts, facts.regions.keys()) {
-        let found = forecast
-            .findings
-            .iter()
-            .filter(|it| it.fails && it.kind != Risk::SingleRegionKeys);
-        let lines = String::from_iter(found.map(text::finding));
-        if !lines.is_empty() {
-            say_err!("If {lost} is lost next:{lines}");
-        }
-    }
-    unchecked(&facts).for_each(|what| say_err!("Could not check {}.", escape_text(&what)));
-    say_err!("`meridian status --if-lost` also checks callers, aliases, permissions and backups.");
+    let next = forecast(&facts, facts.regions.keys());
+    let unchecked = facts.unchecked.iter().filter(|it| Some(it.0) != lost);
+    let lines = match lost {
+        Some(lost) => text::after_promotion(lost, &if_lost(&facts, lost), &next),
+        None => text::next_losses(&next),
+    };
+    lines.iter().for_each(|line| say_err!("{line}"));
+    unchecked.for_each(|(region, why)| say_err!("Could not check {region}, {}.", escape_text(why)));
+    say_err!(
+        "`meridian status --if-lost` has the details of each loss, with callers, permissions and backups."
+    );
     Some(facts)
 }
 

@@ -194,8 +194,39 @@ fn short_list(regions: &[Region]) -> String {
     }
 }
 
+/// Details only what is broken `now`, because a further loss usually breaks something.
+pub(super) fn after_promotion(lost: &Region, now: &Forecast, next: &Forecasts) -> Vec<String> {
+    let fatal = next.iter().filter(|it| failures(it.1).is_some());
+    let outlook = match Vec::from_iter(fatal.map(|it| it.0.clone())).as_slice() {
+        [] => "the others have what they need to survive one more loss".to_owned(),
+        fatal => format!("these Regions must stay up: {}", list(fatal)),
+    };
+    let broken =
+        failures(now).map(|lines| format!("Without {lost}, something is broken now:{lines}"));
+    Vec::from_iter(
+        broken
+            .into_iter()
+            .chain([format!("While {lost} is lost, {outlook}.")]),
+    )
+}
+
+pub(super) fn next_losses(next: &Forecasts) -> Vec<String> {
+    let describe =
+        |(lost, forecast)| Some(format!("If {lost} is lost next:{}", failures(forecast)?));
+    next.iter().filter_map(describe).collect()
+}
+
+/// Leaves out single-Region keys, which always fail with their Region.
+fn failures(forecast: &Forecast) -> Option<String> {
+    let found = forecast
+        .findings
+        .iter()
+        .filter(|it| it.fails && it.kind != Risk::SingleRegionKeys);
+    Some(String::from_iter(found.map(finding))).filter(|it| !it.is_empty())
+}
+
 /// Returns lines that each start with a line break.
-pub(super) fn finding(finding: &Finding) -> String {
+fn finding(finding: &Finding) -> String {
     let label = if finding.fails { "fails" } else { "warning" };
     let keys = String::from_iter(
         finding
@@ -272,6 +303,30 @@ mod tests {
             period: "the last day",
         }
         .paragraphs(&forecasts.collect())
+    }
+
+    #[test]
+    fn a_promotion_details_only_what_is_broken_now() {
+        let failing = |kind| {
+            let mut forecast = Forecast::default();
+            forecast.add(kind, "it stops", "repair it", None);
+            forecast
+        };
+        let [lost, west, south] =
+            ["us-east-1", "eu-west-1", "ap-south-1"].map(|it| it.parse::<Region>().unwrap());
+        let next = Forecasts::from([
+            (west, failing(Risk::NoMajority)),
+            (south, failing(Risk::SingleRegionKeys)),
+        ]);
+        let outlook = "While us-east-1 is lost, these Regions must stay up: eu-west-1.";
+        assert_eq!(
+            after_promotion(&lost, &failing(Risk::Backup), &next),
+            [outlook]
+        );
+        let [broken, last] = after_promotion(&lost, &failing(Risk::AccessKeys), &next)
+            .try_into()
+            .unwrap();
+        assert!(broken.ends_with("now:\n  fails: it stops\n    fix: repair it") && last == outlook);
     }
 
     #[test]
