@@ -8,7 +8,9 @@ import subprocess
 
 import pytest
 
+from compat.walkthroughs import copies
 from harness import settings
+from harness.cluster import meridian
 from manual import commands, pages
 from reference.commands import help_text, subcommands
 
@@ -64,13 +66,17 @@ RUN_ELSEWHERE = [
 ]
 
 
+def built_in_drills() -> list[str]:
+    return [line.split()[0] for line in meridian("drill", "list").stdout.splitlines()]
+
+
 def unknown_words(arguments: list[str]) -> list[str]:
     """The subcommand or long flags in `meridian ARGUMENTS` that `--help` does not list."""
     command: list[str] = []
     for word in arguments:
         if word.startswith("-") or not subcommands(*command):
             break
-        if word not in subcommands(*command):
+        if word not in subcommands(*command) and not (command == ["drill"] and word in built_in_drills()):
             return [word]
         command.append(word)
     known = re.findall(r"--[a-z0-9-]+", help_text(*command))
@@ -152,3 +158,20 @@ def test_every_command_and_flag_in_the_manual_exists(binary):
     assert len(found) > 100
     unknown = [(page, " ".join(arguments), word) for page, arguments in found for word in unknown_words(arguments)]
     assert unknown == []
+
+
+def test_only_the_upgrade_guides_name_a_release_by_its_commit():
+    internal = {"adr", "spec", "internals"}
+    user_pages = [
+        it for it in PAGES if it.parent.name not in internal and it.name not in ("upgrade.md", "migration.md")
+    ]
+    commits = "|".join(copies.WALKTHROUGHS)
+    assert [it.name for it in [*user_pages, settings.ROOT / "README.md"] if re.search(commits, it.read_text())] == []
+
+
+def test_the_tools_for_a_regions_loss_name_each_other(binary):
+    tools = {"drill": "drill aws-outage", "test": "test", "twin": "twin", "status": "status --if-lost"}
+    texts = [help_text(), (settings.ROOT / "README.md").read_text(), *map(help_text, tools)]
+    for text in texts:
+        assert [it for it in tools.values() if f"meridian {it}" not in " ".join(text.split())] == [], text
+    assert "status --if-lost" in help_text("key", "diff") and "key diff" in help_text("status")

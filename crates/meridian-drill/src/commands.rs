@@ -1,8 +1,9 @@
-//! `meridian drill list|show|run|heal|trend|region-loss`.
+//! `meridian drill list|show|run|heal|trend|NAME`.
 
 mod again;
 mod flags;
 mod heal;
+mod named;
 mod programs;
 mod run;
 
@@ -14,12 +15,12 @@ use kms_os::{
     say::answer,
     table::{Align::Left, Table},
 };
-use kms_types::Region;
 use serde_json::json;
 use std::path::PathBuf;
 
 use crate::{built_in, definition::Definition, error::Error, history};
 use flags::RunFlags;
+use named::NamedDrill;
 
 /// Commands of `meridian drill`.
 #[derive(Debug, Subcommand)]
@@ -52,15 +53,37 @@ Run it as the user and on the machine that ran the drill. The undo files are in
     /// Lose a whole Region under load, promote another, bring it back, and check every ciphertext
     /// and every change.
     #[command(after_help = REGION_LOSS_EXAMPLES)]
-    RegionLoss(RegionLossArgs),
+    RegionLoss(FlagsOnly),
+    /// Take a Region away from your service by AWS's rules, and check that it fails over.
+    #[command(after_help = AWS_OUTAGE_EXAMPLES)]
+    AwsOutage(FlagsOnly),
+    /// Any other built-in drill.
+    #[command(flatten)]
+    Named(NamedDrill),
 }
+
+/// The end of `meridian drill --help`.
+pub const EXAMPLES: &str = "Examples:
+  meridian drill aws-outage --probe http://127.0.0.1:8080/orders -- ./service
+  meridian drill region-loss --lost eu-west-1
+  meridian drill leader-loss          any name that `meridian drill list` shows
+
+`aws-outage` tests a service, and the other drills test Meridian. For a program that ends, see
+`meridian test`; for an AWS account, `meridian twin`. `meridian status --if-lost` predicts a loss in a
+Meridian deployment without causing one.";
+const AWS_OUTAGE_EXAMPLES: &str = "Examples:
+  meridian drill aws-outage --setup ./make-keys --probe http://127.0.0.1:8080/orders -- ./service
+  meridian drill aws-outage --prove --setup ./make-keys --check ./read-old-data \\
+      --probe http://127.0.0.1:8080/orders --report-dir reports -- ./service
+  meridian drill aws-outage --regions us-west-2,us-east-2 --setup ./make-keys -- ./worker
+
+The same as `meridian drill run aws-outage`. For a program that ends, see `meridian test`.";
 
 const RUN_EXAMPLES: &str = "Examples:
   meridian drill run leader-loss                       on a temporary cluster
   meridian drill run leader-loss --use-running         on the running local cluster
   meridian drill run our-drill.toml --rto 5s --rpo 0   exit code 1 if a target is missed
   meridian drill run primary-failover --part first=eu-west-1 --part second=us-east-1
-  meridian drill run aws-outage --setup ./make-keys --probe http://127.0.0.1:8080/check -- ./service
   meridian drill run rolling-restart --quick --seed 7 --json
   meridian drill run region-loss --on production.toml --dry-run   on a deployment; shows what would be done
 
@@ -120,15 +143,9 @@ pub struct TrendArgs {
     json: bool,
 }
 
-/// Flags of `drill region-loss`.
+/// Flags of a drill that is its own subcommand.
 #[derive(Debug, Args)]
-pub struct RegionLossArgs {
-    /// The Region to lose [default: the cluster's first data Region].
-    #[arg(long, value_name = "REGION")]
-    lost: Option<Region>,
-    /// The Region that takes over [default: the first other data Region].
-    #[arg(long, value_name = "REGION")]
-    promote: Option<Region>,
+pub struct FlagsOnly {
     #[command(flatten)]
     flags: RunFlags,
 }
@@ -150,10 +167,13 @@ async fn dispatch(command: DrillCommand, aws: AwsEnvironment) -> Result<(), Erro
             say!("{}", built_in::find(&args.drill)?.text().trim_end());
             Ok(())
         }
-        DrillCommand::Run(args) => run::run(built_in::find(&args.drill)?, &args.flags, &aws).await,
+        DrillCommand::Run(args) | DrillCommand::Named(NamedDrill(args)) => {
+            run::run(&args.drill, &args.flags, &aws).await
+        }
         DrillCommand::Heal(args) => heal::heal(&args).await,
         DrillCommand::Trend(args) => trend(&args),
-        DrillCommand::RegionLoss(args) => region_loss(args, &aws).await,
+        DrillCommand::RegionLoss(args) => run::run("region-loss", &args.flags, &aws).await,
+        DrillCommand::AwsOutage(args) => run::run("aws-outage", &args.flags, &aws).await,
     }
 }
 
@@ -187,13 +207,4 @@ fn list(args: &ListArgs) -> Result<(), Error> {
         say!("{}", table.to_string().trim_end());
     }
     Ok(())
-}
-
-/// With `--lost` alone the first other Region takes over, also where the definition means the lost
-/// one.
-async fn region_loss(mut args: RegionLossArgs, aws: &AwsEnvironment) -> Result<(), Error> {
-    let definition = built_in::find("region-loss")?;
-    args.flags.assign("lost", args.lost);
-    args.flags.assign("successor", args.promote);
-    run::run(definition, &args.flags, aws).await
 }

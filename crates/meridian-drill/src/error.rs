@@ -71,6 +71,11 @@ pub enum SetupError {
     /// `--part` names one that the definition lacks.
     #[error("the drill has no part `{0}`")]
     NoPart(String),
+    /// `--lost` has no meaning in this drill.
+    #[error(
+        "--lost: the drill does not lose exactly one of its parts. Use --part PART=REGION; `meridian drill show` lists the parts"
+    )]
+    NoLostPart,
     /// `--rotations` changes nothing.
     #[error("--rotations: the drill has no `rotate-under-faults` step")]
     NoRotations,
@@ -112,7 +117,9 @@ pub enum SetupError {
     #[error("the cluster has no data Region")]
     NoDataRegion,
     /// A part is named after a Region that is not there.
-    #[error("the cluster has no data Region `{region}` to be `{part}`")]
+    #[error(
+        "the cluster has no data Region `{region}` to be `{part}`; --regions chooses those of the drill's own cluster"
+    )]
     NoRegionForPart {
         /// The Region.
         region: Region,

@@ -1,12 +1,12 @@
 //! Parts: the names that a definition gives to Regions, so that one file fits any cluster.
 
 use kms_types::Region;
-use meridian_local::layout::Cluster;
+use meridian_local::{layout::Cluster, target::Selector};
 use serde::{Serialize, Serializer};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    definition::{Definition, Part, Place},
+    definition::{Definition, Part, Place, Step},
     error::SetupError,
 };
 
@@ -46,6 +46,30 @@ pub fn named<'a>(definition: &'a mut Definition, name: &str) -> Option<&'a mut P
         _ => name,
     };
     definition.parts.get_mut(name)
+}
+
+/// The part that `--lost` names: `lost`, or else the only one that the steps take away as a whole.
+pub fn lost(definition: &Definition) -> Result<String, SetupError> {
+    if definition.parts.contains_key("lost") {
+        return Ok("lost".to_owned());
+    }
+    let losses = definition
+        .steps()
+        .map(|it| it.step)
+        .filter(|step| match step {
+            Step::Kill(aim) | Step::Stop(aim) | Step::Pause(aim) | Step::Isolate(aim) => {
+                aim.nodes == Selector::All
+            }
+            Step::Restore(_) | Step::LoseAndRestore(_) | Step::FailCalls(_) => true,
+            _ => false,
+        });
+    let mut places = BTreeSet::from_iter(losses.flat_map(Step::places).map(Place::as_str));
+    match places.pop_first() {
+        Some(name) if places.is_empty() && definition.parts.contains_key(name) => {
+            Ok(name.to_owned())
+        }
+        _ => Err(SetupError::NoLostPart),
+    }
 }
 
 /// Gives each part a Region. Parts with a name come first; where they take a Region that a number
@@ -167,6 +191,25 @@ mod tests {
         .unwrap();
         assert_eq!(parts["lost"].as_str(), "eu-west-1");
         assert_eq!(parts["successor"].as_str(), "us-east-1");
+    }
+
+    #[test]
+    fn the_built_in_drills_that_lose_one_region_have_a_lost_part() {
+        let found = crate::built_in::ALL.iter().filter_map(|it| {
+            let part = lost(&Definition::parse(it.text).unwrap()).ok()?;
+            Some(format!("{}: {part}", it.name))
+        });
+        let expected = [
+            "region-loss: lost",
+            "aws-outage: lost",
+            "region-return: away",
+            "split-promotion: old",
+            "unsafe-promotion: old",
+            "restore: back",
+            "backup-restore: lost",
+            "majority-lost: lost",
+        ];
+        assert_eq!(Vec::from_iter(found), expected);
     }
 
     #[test]

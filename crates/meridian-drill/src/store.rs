@@ -8,12 +8,29 @@ use std::{
     path::{Path, PathBuf},
 };
 
+/// The files that `--report-dir` gets. Only a series has a summary.
+const REPORTS: [&str; 4] = ["report.html", "report.json", "junit.xml", "summary.json"];
+
+/// Creates the directory of `--report-dir`, or removes the reports in it.
+pub fn clear_report_dir(dir: &Path) -> Result<(), Error> {
+    fs::create_dir_all(dir).map_err(io_error("create", dir))?;
+    for path in REPORTS
+        .map(|name| dir.join(name))
+        .iter()
+        .filter(|it| it.is_file())
+    {
+        fs::remove_file(path).map_err(io_error("remove", path))?;
+    }
+    Ok(())
+}
+
 /// The directory of one run.
 #[derive(Debug, Clone)]
 pub struct RunDir {
     path: PathBuf,
     /// That of all runs of the drill.
     drill: PathBuf,
+    report_dir: Option<PathBuf>,
 }
 
 impl RunDir {
@@ -28,7 +45,11 @@ impl RunDir {
             match fs::create_dir(&path) {
                 Ok(()) => {
                     let drill = parent.clone();
-                    return Ok(Self { path, drill });
+                    return Ok(Self {
+                        path,
+                        drill,
+                        report_dir: None,
+                    });
                 }
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(source) => return Err(io_error("create", &path)(source)),
@@ -41,8 +62,15 @@ impl RunDir {
     pub fn inner(&self, name: &str) -> Result<Self, Error> {
         let path = self.path.join(name);
         fs::create_dir(&path).map_err(io_error("create", &path))?;
-        let drill = self.drill.clone();
-        Ok(Self { path, drill })
+        Ok(Self {
+            path,
+            ..self.clone()
+        })
+    }
+
+    /// Also writes the reports to `report_dir`.
+    pub fn copying_to(self, report_dir: Option<PathBuf>) -> Self {
+        Self { report_dir, ..self }
     }
 
     /// The directory.
@@ -59,6 +87,10 @@ impl RunDir {
     pub fn write(&self, name: &str, text: &str) -> Result<PathBuf, Error> {
         let path = self.path.join(name);
         kms_os::file::write_output(&path, text.as_bytes()).map_err(io_error("write", &path))?;
+        if let Some(dir) = self.report_dir.as_ref().filter(|_| REPORTS.contains(&name)) {
+            let copy = dir.join(name);
+            kms_os::file::write_output(&copy, text.as_bytes()).map_err(io_error("write", &copy))?;
+        }
         Ok(path)
     }
 

@@ -19,10 +19,14 @@ pub const EXAMPLES: &str = "Examples:
   meridian twin sample && meridian twin lose us-east-1 sample.twin
   meridian twin read --profile prod --regions us-east-1,eu-west-1 -o prod.twin
   meridian twin calls prod.twin --profile prod --lookup 24h
-  meridian twin lose us-east-1 prod.twin --report report/
+  meridian twin lose us-east-1 prod.twin --report-dir report/
   meridian twin up prod.twin
 
-Nothing is changed or decrypted at AWS.";
+Nothing is changed or decrypted at AWS.
+
+This judges an account's keys and permissions. To test code, see `meridian drill aws-outage` for a
+service, or `meridian test` for a program that ends. For a Meridian deployment, see
+`meridian status --if-lost`.";
 
 /// Commands of `meridian twin`.
 #[derive(Debug, Subcommand)]

@@ -31,11 +31,16 @@ use crate::{
     propagate_version = true,
     arg_required_else_help = true
 )]
-#[command(after_help = "Examples:
+#[command(after_help = "To find out what the loss of a Region does to
+  a service               meridian drill aws-outage --probe URL -- ./service
+  a program that ends     meridian test -- ./program
+  an AWS account          meridian twin lose REGION FILE
+  a Meridian deployment   meridian status --if-lost
+
+Examples:
   meridian local up                         three Regions of three nodes on this machine
   eval \"$(meridian local env)\"              point the AWS CLI and SDKs at them
   meridian drill region-loss                lose a Region and prove that nothing else is lost
-  meridian test -- python app.py            find out how your program handles KMS faults
   meridian server --config meridian.toml    one node")]
 pub struct Cli {
     #[command(subcommand)]
@@ -60,8 +65,8 @@ enum Command {
     #[command(after_help = meridian_apptest::EXAMPLES)]
     Test(meridian_apptest::TestArgs),
     /// Run a disaster recovery drill, and verify the results.
-    #[command(subcommand)]
-    Drill(meridian_drill::commands::DrillCommand),
+    #[command(subcommand, after_help = meridian_drill::commands::EXAMPLES)]
+    Drill(Box<meridian_drill::commands::DrillCommand>),
     /// Check whether an AWS account would survive the loss of a Region.
     #[command(subcommand, after_help = meridian_twin::EXAMPLES)]
     Twin(meridian_twin::TwinCommand),
@@ -98,7 +103,7 @@ enum Command {
     /// Restore a Region from a backup or a surviving node.
     #[command(after_help = restore::EXAMPLES)]
     Restore(restore::RestoreArgs),
-    /// Convert the data of release 843016f into a new directory.
+    /// Convert the data of the first release, which has no feature levels, into a new directory.
     #[command(after_help = migrate::EXAMPLES)]
     Migrate(migrate::MigrateArgs),
     /// Generate a new deployment's keys, certificates and configuration.
@@ -312,7 +317,7 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
             Box::pin(async { Ok(meridian_local::commands::run(command).await?) })
         }
         Command::Drill(command) => Box::pin(async {
-            Ok(meridian_drill::commands::run(command, AwsEnvironment::of_process()).await?)
+            Ok(meridian_drill::commands::run(*command, AwsEnvironment::of_process()).await?)
         }),
         Command::Twin(command) => {
             Box::pin(async { Ok(meridian_twin::run(command, AwsEnvironment::of_process()).await?) })

@@ -19,6 +19,13 @@ const QUICK_KEYS: usize = 2;
 /// Flags of every drill.
 #[derive(Debug, Args)]
 pub(super) struct RunFlags {
+    /// The Region to lose, in a drill that loses one [default: as the definition says; the first
+    /// data Region in `region-loss` and `aws-outage`].
+    #[arg(long, value_name = "REGION")]
+    lost: Option<Region>,
+    /// The Region that takes over, in a drill that promotes one [default: as the definition says].
+    #[arg(long, value_name = "REGION")]
+    promote: Option<Region>,
     /// Use the running local cluster in --data-dir instead of a temporary one.
     #[arg(long)]
     #[arg(conflicts_with = "EmulatorArgs")]
@@ -75,6 +82,9 @@ pub(super) struct RunFlags {
     /// Where reports are kept.
     #[arg(long, value_name = "DIR", default_value = "store")]
     pub(super) store: PathBuf,
+    /// Also write report.html, report.json and junit.xml to this directory.
+    #[arg(long, value_name = "DIR")]
+    pub(super) report_dir: Option<PathBuf>,
     /// Keep the data of the drill's own cluster even if every check passed.
     #[arg(long)]
     pub(super) keep: bool,
@@ -170,18 +180,17 @@ fn part(text: &str) -> Result<(String, Region), String> {
 }
 
 impl RunFlags {
-    /// Gives a part to a Region.
-    pub(super) fn assign(&mut self, part: &str, region: Option<Region>) {
-        self.part
-            .extend(region.map(|region| (part.to_owned(), region)));
-    }
-
     /// The definition as the flags change it.
     pub(super) fn apply(&self, mut definition: Definition) -> Result<Definition, Error> {
-        for (name, region) in &self.part {
+        let mut assigned = self.part.clone();
+        if let Some(region) = &self.lost {
+            assigned.push((parts::lost(&definition)?, region.clone()));
+        }
+        assigned.extend(self.promote.clone().map(|it| ("successor".to_owned(), it)));
+        for (name, region) in assigned {
             let unknown = || SetupError::NoPart(name.clone());
-            let part = parts::named(&mut definition, name).ok_or_else(unknown)?;
-            *part = Part::Named(region.clone());
+            let part = parts::named(&mut definition, &name).ok_or_else(unknown)?;
+            *part = Part::Named(region);
         }
         if let Some(rotations) = self.rotations
             && !definition.set_rotations(rotations.max(1))

@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{again::again, flags::RunFlags, heal::warn_if_abandoned, programs::check_programs};
 use crate::{
+    built_in,
     conditions::Run,
     definition::Definition,
     engine,
@@ -40,18 +41,23 @@ use crate::{
     report::Report,
     series::Series,
     site::Site,
-    store::RunDir,
+    store::{self, RunDir},
     undo::{LocalUndo, Undo, UndoDir},
     verdict::RunStatus,
     wording::counted,
 };
 
-/// Runs `definition` once or as often as the flags say; an error if anything was not as promised.
+/// Runs the drill once or as often as the flags say; an error if anything was not as promised.
 pub(super) async fn run(
-    definition: Definition,
+    name_or_file: &str,
     args: &RunFlags,
     aws: &AwsEnvironment,
 ) -> Result<(), Error> {
+    // First, so that no failure below leaves an earlier run's verdict there.
+    if let Some(dir) = args.report_dir.as_ref().filter(|_| !args.dry_run) {
+        store::clear_report_dir(dir)?;
+    }
+    let definition = built_in::find(name_or_file)?;
     let is_own_dir = args
         .data_dir
         .as_deref()
@@ -84,7 +90,7 @@ pub(super) async fn run(
         plan.site().open_undo().await?;
         confirmed = Some(Arc::new(plan));
     }
-    let store = RunDir::create(&args.store, &definition.name)?;
+    let store = RunDir::create(&args.store, &definition.name)?.copying_to(args.report_dir.clone());
     let interrupt = interrupts()?;
     let runner = Runner {
         definition: &definition,

@@ -139,7 +139,7 @@ fn print(args: &CallsArgs, traffic: &Traffic) {
             say!("This is a sample. Use more --pages, a complete export or the files of a trail.");
         }
         say!(
-            "Next: meridian twin lose REGION {} --report report/",
+            "Next: meridian twin lose REGION {} --report-dir report/",
             args.twin.display()
         );
     });

@@ -18,7 +18,7 @@ use crate::{
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian twin lose us-east-1 prod.twin
-  meridian twin lose us-east-1 --to eu-west-1 prod.twin --report report/
+  meridian twin lose us-east-1 --to eu-west-1 prod.twin --report-dir report/
   meridian twin lose us-east-1 prod.twin --region-aware 'checkout-*'
   meridian twin lose us-east-1 prod.twin --allow-unjudged 2% --allow-unchecked sample
 
@@ -37,7 +37,7 @@ pub struct LoseArgs {
     to: Option<Region>,
     /// Write report.html, report.json, junit.xml and the proposed fixes (mends.tf, mends.sh) to
     /// this directory.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long = "report-dir", visible_alias = "report", value_name = "DIR")]
     report: Option<PathBuf>,
     /// The name or ARN of a role or user that selects the key ARN for the Region it runs in. `*` is
     /// a wildcard. May be repeated.
@@ -92,7 +92,7 @@ pub(super) fn run(args: &LoseArgs) -> Result<(), Error> {
                 "Full report with fixes: {}",
                 dir.join("report.html").display()
             ),
-            None => say!("Add --report DIR for the full report with fixes."),
+            None => say!("Add --report-dir DIR for the full report with fixes."),
         }
     });
     match report.verdict {

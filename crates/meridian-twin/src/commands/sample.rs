@@ -9,7 +9,7 @@ use crate::Error;
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian twin sample
-  meridian twin lose us-east-1 sample.twin --report report/";
+  meridian twin lose us-east-1 sample.twin --report-dir report/";
 
 const SAMPLE: &[u8] = include_bytes!("sample.json");
 
@@ -38,7 +38,7 @@ pub(super) fn run(args: &SampleArgs) -> Result<(), Error> {
     say::answer(args.json, &json!({ "file": name }), || {
         say!("Wrote a fictional account with a week of calls in us-east-1.");
         say!(
-            "Next: meridian twin lose us-east-1 {} --report report/",
+            "Next: meridian twin lose us-east-1 {} --report-dir report/",
             shell_words::quote(&name)
         );
     });
