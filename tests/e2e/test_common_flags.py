@@ -45,3 +45,5 @@ def test_the_twin_takes_both_spellings(binary, tmp_path, flag):
     meridian("twin", "sample", "-o", tmp_path / "a.twin")
     meridian("twin", "lose", EAST, tmp_path / "a.twin", flag, tmp_path / "out", check=False)
     assert {it.name for it in (tmp_path / "out").iterdir()} >= REPORTS
+    meridian("twin", "lose", EAST, tmp_path / "absent.twin", flag, tmp_path / "out", check=False)
+    assert not {it.name for it in (tmp_path / "out").iterdir()} & REPORTS

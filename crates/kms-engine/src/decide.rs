@@ -93,7 +93,7 @@ impl Decider {
             group,
             keyring,
             settings,
-            medium: HeavyPool::new(),
+            medium: HeavyPool::for_short_work(),
             heavy: HeavyPool::new(),
             key_stores: None,
         }
@@ -204,8 +204,7 @@ impl Decider {
         *facts = AuditFacts::default();
         let decision = match call.request.weight() {
             Weight::Light => prepare(call, &view, &*self.keyring, &self.settings, facts),
-            Weight::Medium => Box::pin(self.prepare_in(&self.medium, call, facts)).await,
-            Weight::Heavy => Box::pin(self.prepare_in(&self.heavy, call, facts)).await,
+            weight => Box::pin(self.prepare_aside(weight, call, facts)).await,
         };
         match decision {
             Err(Error::KeyStore(KeyStoreError::WouldBlock { store, backend })) => {
@@ -273,18 +272,36 @@ impl Decider {
         Ok(state)
     }
 
-    /// Decides in the pool, on a view that is taken once it has a place there: waiting does not age
+    /// No older than the view that a running call was admitted in (B1), without asking a quorum.
+    fn applied_view(&self) -> State {
+        let view = self
+            .group
+            .with_stop_lease(self.group.applied().state.clone());
+        self.keyring.follow(&view);
+        view
+    }
+
+    /// Decides in a pool, on a view that is taken once it has a place there: waiting does not age
     /// it.
-    async fn prepare_in(
+    async fn prepare_aside(
         &self,
-        pool: &HeavyPool,
+        weight: Weight,
         call: &Call,
         facts: &mut AuditFacts,
     ) -> Result<Decision, Error> {
         let given_up = |GivenUp| Error::Internal("the computation was aborted; retry");
-        let place = pool.place().await.map_err(given_up)?;
+        let (place, view) = match weight {
+            Weight::Heavy => (
+                self.heavy.place().await.map_err(given_up)?,
+                self.view().await?,
+            ),
+            // Without a lease, a linearizable view would hold the place for a round trip.
+            _ => (
+                self.medium.place().await.map_err(given_up)?,
+                self.applied_view(),
+            ),
+        };
         let call = call.clone();
-        let view = self.view().await?;
         let keyring = self.keyring.clone();
         let settings = self.settings.clone();
         let work = move || {
@@ -307,10 +324,7 @@ impl Decider {
         let given_up = Error::Internal("this node cannot reach the custom key store");
         let stores = self.key_stores.clone().ok_or(given_up.clone())?;
         let permit = stores.permit(store, backend).await?;
-        // No older than the view that this call was admitted in (B1).
-        let view = self.group.applied().state.clone();
-        let view = self.group.with_stop_lease(view);
-        self.keyring.follow(&view);
+        let view = self.applied_view();
         let call = call.clone();
         let settings = self.settings.clone();
         let work = move || {

@@ -12,14 +12,25 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
 };
 
-/// Only its blocking threads are used. A thread cannot regain its priority, so they must not be
+/// Only their blocking threads are used. A thread cannot regain its priority, so they must not be
 /// those that write the log.
-static LOW_PRIORITY: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
-    Builder::new_current_thread()
-        .thread_name("heavy")
-        .on_thread_start(lower_priority)
-        .build()
-});
+type Threads = LazyLock<io::Result<Runtime>>;
+static FOR_LONG_WORK: Threads = LazyLock::new(|| low_priority().build());
+static FOR_SHORT_WORK: Threads =
+    LazyLock::new(|| low_priority().max_blocking_threads(processors()).build());
+
+/// Handing over a place takes about as long as a short computation, so each thread has a queue.
+const SHORT_PLACES_PER_THREAD: usize = 16;
+
+fn low_priority() -> Builder {
+    let mut builder = Builder::new_current_thread();
+    builder.thread_name("heavy").on_thread_start(lower_priority);
+    builder
+}
+
+fn processors() -> usize {
+    thread::available_parallelism().map_or(1, NonZero::get)
+}
 
 /// Leaves the thread a third of the usual share, so that a busy node does not starve it.
 fn lower_priority() {
@@ -31,13 +42,14 @@ fn lower_priority() {
     }
 }
 
-/// Places for long computations.
+/// Places for computations.
 pub(crate) struct HeavyPool {
     places: Arc<Semaphore>,
+    threads: &'static Threads,
 }
 
 /// The right to compute, taken before anything that ages, such as a view: the wait may be long.
-pub struct Place(OwnedSemaphorePermit);
+pub struct Place(OwnedSemaphorePermit, &'static Threads);
 
 /// A computation that did not end: it panicked, or the runtime is shutting down.
 #[derive(Debug, thiserror::Error)]
@@ -46,13 +58,21 @@ pub struct GivenUp;
 
 impl HeavyPool {
     pub(crate) fn new() -> Self {
-        let processors = thread::available_parallelism().map_or(1, NonZero::get);
-        Self::with_places(processors)
+        Self::with_places(processors())
+    }
+
+    /// For work of up to about a millisecond.
+    pub(crate) fn for_short_work() -> Self {
+        Self {
+            threads: &FOR_SHORT_WORK,
+            ..Self::with_places(processors() * SHORT_PLACES_PER_THREAD)
+        }
     }
 
     fn with_places(places: usize) -> Self {
         Self {
             places: Arc::new(Semaphore::new(places)),
+            threads: &FOR_LONG_WORK,
         }
     }
 
@@ -62,7 +82,7 @@ impl HeavyPool {
             .clone()
             .acquire_owned()
             .await
-            .map(Place)
+            .map(|permit| Place(permit, self.threads))
             .map_err(|_| GivenUp)
     }
 }
@@ -74,7 +94,7 @@ impl Place {
         self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, GivenUp> {
-        let threads = LOW_PRIORITY.as_ref().map_err(|_| GivenUp)?;
+        let threads = self.1.as_ref().map_err(|_| GivenUp)?;
         let task = threads.spawn_blocking(move || {
             let done = work();
             drop(self.0);
@@ -105,6 +125,20 @@ mod tests {
         let place = HeavyPool::new().place().await.unwrap();
         assert_eq!(place.run(niceness).await.unwrap(), (before + 5).min(19));
         assert_eq!(tokio::task::spawn_blocking(niceness).await.unwrap(), before);
+    }
+
+    #[tokio::test]
+    async fn short_work_does_not_wait_for_long_work() {
+        let long = HeavyPool::new();
+        let mut finishes = Vec::new();
+        for _ in 0..processors() {
+            let (finish, finished) = mpsc::channel::<()>();
+            tokio::spawn(long.place().await.unwrap().run(move || finished.recv()));
+            finishes.push(finish);
+        }
+        tokio::task::yield_now().await;
+        let place = HeavyPool::for_short_work().place().await.unwrap();
+        assert_eq!(place.run(|| 7).await.unwrap(), 7);
     }
 
     /// On a runtime with a single thread, which a computation on it would stop.

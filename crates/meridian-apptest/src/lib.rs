@@ -67,6 +67,9 @@ async fn run_to_exit_code(args: TestArgs) -> ExitCode {
 }
 
 async fn test(options: &Options) -> Result<Verdict, Error> {
+    if let Some(directory) = &options.report_dir {
+        meridian_report::remove_reports(directory)?;
+    }
     let interrupt = Interrupt::catch().map_err(Error::System)?;
     let report = session::run(options, &interrupt).await?;
     say::answer(options.json, &report, || {

@@ -69,8 +69,8 @@ pub const EXAMPLES: &str = "Examples:
   meridian drill leader-loss          any name that `meridian drill list` shows
 
 `aws-outage` tests a service, and the other drills test Meridian. For a program that ends, see
-`meridian test`; for an AWS account, `meridian twin`. `meridian status --if-lost` predicts a loss in a
-Meridian deployment without causing one.";
+`meridian test`; for an AWS account, `meridian twin`. `meridian status --if-lost` predicts a loss in
+a Meridian deployment without causing one.";
 const AWS_OUTAGE_EXAMPLES: &str = "Examples:
   meridian drill aws-outage --setup ./make-keys --probe http://127.0.0.1:8080/orders -- ./service
   meridian drill aws-outage --prove --setup ./make-keys --check ./read-old-data \\

@@ -2,27 +2,12 @@
 
 use kms_os::system;
 use meridian_local::error::{ClusterError, Error, io_error};
+use meridian_report::REPORTS;
 use std::{
     fs, io,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
 };
-
-/// The files that `--report-dir` gets. Only a series has a summary.
-const REPORTS: [&str; 4] = ["report.html", "report.json", "junit.xml", "summary.json"];
-
-/// Creates the directory of `--report-dir`, or removes the reports in it.
-pub fn clear_report_dir(dir: &Path) -> Result<(), Error> {
-    fs::create_dir_all(dir).map_err(io_error("create", dir))?;
-    for path in REPORTS
-        .map(|name| dir.join(name))
-        .iter()
-        .filter(|it| it.is_file())
-    {
-        fs::remove_file(path).map_err(io_error("remove", path))?;
-    }
-    Ok(())
-}
 
 /// The directory of one run.
 #[derive(Debug, Clone)]

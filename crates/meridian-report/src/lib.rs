@@ -7,4 +7,22 @@ pub mod junit;
 pub mod text;
 mod verdict;
 
+use kms_os::error::{FileError, io_error};
+use std::{fs, path::Path};
+
 pub use verdict::Verdict;
+
+/// The files that `--report-dir` gets.
+pub const REPORTS: [&str; 3] = ["report.html", "report.json", "junit.xml"];
+
+/// Removes earlier reports, so that a run which ends without one does not leave their verdict.
+pub fn remove_reports(dir: &Path) -> Result<(), FileError> {
+    for path in REPORTS
+        .map(|name| dir.join(name))
+        .iter()
+        .filter(|it| it.is_file())
+    {
+        fs::remove_file(path).map_err(io_error("remove", path))?;
+    }
+    Ok(())
+}

@@ -12,10 +12,11 @@ use meridian_local::{
     links::Carriage,
     spec::{ClusterSpec, NODES},
 };
-use meridian_report::Verdict;
+use meridian_report::{Verdict, remove_reports};
 use std::{
     cell::OnceCell,
     convert::Infallible,
+    fs,
     io::{stderr, stdout},
     path::Path,
     sync::Arc,
@@ -41,7 +42,7 @@ use crate::{
     report::Report,
     series::Series,
     site::Site,
-    store::{self, RunDir},
+    store::RunDir,
     undo::{LocalUndo, Undo, UndoDir},
     verdict::RunStatus,
     wording::counted,
@@ -55,7 +56,8 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     // First, so that no failure below leaves an earlier run's verdict there.
     if let Some(dir) = args.report_dir.as_ref().filter(|_| !args.dry_run) {
-        store::clear_report_dir(dir)?;
+        fs::create_dir_all(dir).map_err(io_error("create", dir))?;
+        remove_reports(dir).map_err(meridian_local::error::Error::from)?;
     }
     let definition = built_in::find(name_or_file)?;
     let is_own_dir = args

@@ -79,6 +79,9 @@ fn key_pair(text: &str) -> Result<(KeyId, KeyId), String> {
 }
 
 pub(super) fn run(args: &LoseArgs) -> Result<(), Error> {
+    if let Some(dir) = &args.report {
+        meridian_report::remove_reports(dir)?;
+    }
     let twin: Twin = twin_file::load(&args.twin)?;
     let loss = args.loss(&twin.account)?;
     let report = Report::of(&twin, &loss, args.allow_unjudged, &args.allow_unchecked)?;

@@ -112,12 +112,21 @@ pub(super) async fn run(
     result.map_err(Failure::Description)
 }
 
+/// The change that an outlook follows. A Region that it names is not contacted.
+#[derive(Clone, Copy)]
+pub(super) enum After<'a> {
+    Promotion { lost: &'a Region },
+    Removal(&'a Region),
+    OtherChange,
+}
+
 /// Prints the risks that remain after a change. They go to standard error, because scripts search
-/// the command's output for key ids. A `lost` Region is not contacted.
-pub(super) async fn print_outlook(
-    access: Access,
-    lost: Option<&Region>,
-) -> Option<DeploymentFacts> {
+/// the command's output for key ids.
+pub(super) async fn print_outlook(access: Access, after: After<'_>) -> Option<DeploymentFacts> {
+    let lost = match after {
+        After::Promotion { lost } | After::Removal(lost) => Some(lost),
+        After::OtherChange => None,
+    };
     let access = lost.into_iter().fold(access, Access::without);
     let facts = match tokio::time::timeout(OUTLOOK_LIMIT, collect(&access, lost)).await {
         Ok(found) => found
@@ -130,9 +139,9 @@ pub(super) async fn print_outlook(
         .ok()?;
     let next = forecast(&facts, facts.regions.keys());
     let unchecked = facts.unchecked.iter().filter(|it| Some(it.0) != lost);
-    let lines = match lost {
-        Some(lost) => text::after_promotion(lost, &if_lost(&facts, lost), &next),
-        None => text::next_losses(&next),
+    let lines = match after {
+        After::Promotion { lost } => text::after_promotion(lost, &if_lost(&facts, lost), &next),
+        After::Removal(_) | After::OtherChange => text::next_losses(&next),
     };
     lines.iter().for_each(|line| say_err!("{line}"));
     unchecked.for_each(|(region, why)| say_err!("Could not check {region}, {}.", escape_text(why)));

@@ -35,7 +35,10 @@ use serde_json::json;
 
 use crate::{
     failure::Failure,
-    operate::{forecast::print_outlook, target::Target},
+    operate::{
+        forecast::{After, print_outlook},
+        target::Target,
+    },
 };
 
 /// Of commands about any number of keys.
@@ -192,7 +195,7 @@ async fn evict(args: &EvictArgs) -> Result<(), Failure> {
     print_change(&reply, args.json);
     // Scripts repeat an eviction from one key many times.
     if args.key.is_none() {
-        print_outlook(access, None).await;
+        print_outlook(access, After::OtherChange).await;
     }
     Ok(())
 }

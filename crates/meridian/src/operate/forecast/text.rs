@@ -1,6 +1,7 @@
 //! A forecast as the operator reads it.
 
 use kms_failover::{
+    Cause,
     callers::RequestCounts,
     mend::REVOCATION_WARNING,
     words::{counted, number},
@@ -196,31 +197,37 @@ fn short_list(regions: &[Region]) -> String {
 
 /// Details only what is broken `now`, because a further loss usually breaks something.
 pub(super) fn after_promotion(lost: &Region, now: &Forecast, next: &Forecasts) -> Vec<String> {
-    let fatal = next.iter().filter(|it| failures(it.1).is_some());
-    let outlook = match Vec::from_iter(fatal.map(|it| it.0.clone())).as_slice() {
-        [] => "the others have what they need to survive one more loss".to_owned(),
-        fatal => format!("these Regions must stay up: {}", list(fatal)),
+    let fatal = next.iter().filter(|it| failures(&it.1.findings).is_some());
+    let outlook = match Vec::from_iter(fatal.map(|it| it.0)).as_slice() {
+        [] => "Replicated keys and IAM would survive one more loss".to_owned(),
+        fatal => format!("These Regions must stay up: {}", list(fatal)),
     };
+    // Nobody can tell whether a key that is off in the survivors was on in the lost Region.
+    let certain = now
+        .findings
+        .iter()
+        .filter(|it| it.precise_cause != Some(Cause::KeyState));
     let broken =
-        failures(now).map(|lines| format!("Without {lost}, something is broken now:{lines}"));
-    Vec::from_iter(
-        broken
-            .into_iter()
-            .chain([format!("While {lost} is lost, {outlook}.")]),
-    )
+        failures(certain).map(|lines| format!("Without {lost}, something is broken now:{lines}"));
+    let last =
+        format!("While {lost} is lost, keys that work only there are unavailable. {outlook}.");
+    Vec::from_iter(broken.into_iter().chain([last]))
 }
 
 pub(super) fn next_losses(next: &Forecasts) -> Vec<String> {
-    let describe =
-        |(lost, forecast)| Some(format!("If {lost} is lost next:{}", failures(forecast)?));
-    next.iter().filter_map(describe).collect()
+    let described = next.iter().filter_map(|(lost, forecast)| {
+        Some(format!(
+            "If {lost} is lost next:{}",
+            failures(&forecast.findings)?
+        ))
+    });
+    described.collect()
 }
 
 /// Leaves out single-Region keys, which always fail with their Region.
-fn failures(forecast: &Forecast) -> Option<String> {
-    let found = forecast
-        .findings
-        .iter()
+fn failures<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Option<String> {
+    let found = findings
+        .into_iter()
         .filter(|it| it.fails && it.kind != Risk::SingleRegionKeys);
     Some(String::from_iter(found.map(finding))).filter(|it| !it.is_empty())
 }
@@ -318,11 +325,16 @@ mod tests {
             (west, failing(Risk::NoMajority)),
             (south, failing(Risk::SingleRegionKeys)),
         ]);
-        let outlook = "While us-east-1 is lost, these Regions must stay up: eu-west-1.";
-        assert_eq!(
-            after_promotion(&lost, &failing(Risk::Backup), &next),
-            [outlook]
+        let outlook = "While us-east-1 is lost, keys that work only there are unavailable. These Regions must stay up: eu-west-1.";
+        let mut retired = failing(Risk::Backup);
+        retired.add_caused(
+            Risk::KeysUnavailable,
+            Some(Cause::KeyState),
+            "disabled",
+            "enable it",
+            None,
         );
+        assert_eq!(after_promotion(&lost, &retired, &next), [outlook]);
         let [broken, last] = after_promotion(&lost, &failing(Risk::AccessKeys), &next)
             .try_into()
             .unwrap();

@@ -16,7 +16,11 @@ use std::path::{Path, PathBuf};
 use super::{prepare::PreparedRegion, print_change};
 use crate::{
     failure::Failure,
-    operate::{forecast::print_outlook, secrets::Exposures, target::Target},
+    operate::{
+        forecast::{After, print_outlook},
+        secrets::Exposures,
+        target::Target,
+    },
 };
 
 pub(super) const INVITE_EXAMPLES: &str = "Examples:
@@ -227,7 +231,7 @@ pub(super) async fn remove(args: &RemoveArgs) -> Result<(), Failure> {
     }
     let reply = leader.region_remove(request).await?;
     print_change(&reply, args.asked.json);
-    print_outlook(access, Some(&args.region)).await;
+    print_outlook(access, After::Removal(&args.region)).await;
     Ok(())
 }
 

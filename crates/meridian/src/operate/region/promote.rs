@@ -23,7 +23,11 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    operate::{forecast::print_outlook, patience::patiently, target::Target},
+    operate::{
+        forecast::{After, print_outlook},
+        patience::patiently,
+        target::Target,
+    },
 };
 
 /// A line for each key, up to so many.
@@ -239,7 +243,7 @@ async fn check_identity_home(
     access: Access,
     lost: &Region,
 ) -> Result<(), String> {
-    let facts = print_outlook(access, Some(lost)).await;
+    let facts = print_outlook(access, After::Promotion { lost }).await;
     let status = client.status(messages::StatusRequest::default()).await;
     let home = status.ok().and_then(|it| it.identity_home.parse().ok());
     match IdentityOutlook::after_loss(lost, home.as_ref(), facts.as_ref()) {

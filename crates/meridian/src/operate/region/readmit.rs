@@ -11,7 +11,12 @@ use kms_types::Region;
 use super::print_change;
 use crate::{
     failure::Failure,
-    operate::{forecast::print_outlook, patience::patiently, serving, target::Target},
+    operate::{
+        forecast::{After, print_outlook},
+        patience::patiently,
+        serving,
+        target::Target,
+    },
 };
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -86,6 +91,6 @@ pub(super) async fn run(args: &ReadmitArgs) -> Result<(), Failure> {
         }
     }
     print_change(&reply, args.json);
-    print_outlook(access, None).await;
+    print_outlook(access, After::OtherChange).await;
     Ok(())
 }

@@ -29,9 +29,9 @@ Exits with 0 only if every node serves and there is no alarm. A Region with an a
 degraded while a node still serves, and otherwise down. One that could not be checked completely is
 unknown. `meridian region status` shows more detail.
 
---if-lost judges a Meridian deployment, and includes `meridian key diff`. `meridian drill region-loss`
-rehearses the loss. For a service, see `meridian drill aws-outage`; for a program that ends,
-`meridian test`; for an AWS account, `meridian twin`.";
+--if-lost judges a Meridian deployment, and includes `meridian key diff`. To rehearse the loss, run
+`meridian drill region-loss`. For a service, see `meridian drill aws-outage`; for a program that
+ends, `meridian test`; for an AWS account, `meridian twin`.";
 
 /// Ordered from best to worst.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
