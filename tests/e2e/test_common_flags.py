@@ -40,6 +40,15 @@ def test_a_drill_loses_the_named_region_and_leaves_only_its_own_reports(binary, 
     assert [it.name for it in reports.iterdir()] == ["notes.txt"]
 
 
+@pytest.mark.parametrize(("flags", "home"), [(["--lost", WEST], WEST), (["--part", f"lost={WEST}"], EAST)])
+def test_a_service_is_at_home_in_the_region_that_lost_names(binary, tmp_path, flags, home):
+    setup = f"sh -c 'echo $AWS_REGION $AWS_DEFAULT_REGION > {tmp_path}/region; exit 1'"
+    flags = [*flags, "--regions", f"{EAST},{WEST}", "--store", tmp_path / "store", "--setup", setup]
+    said = meridian("drill", "aws-outage", *flags, "--probe-command", "true", check=False).stderr
+    assert (tmp_path / "region").read_text().split() == [home, home]
+    assert f"default Region of your commands is {home}" in said
+
+
 @pytest.mark.parametrize("flag", ["--report-dir", "--report"])
 def test_the_twin_takes_both_spellings(binary, tmp_path, flag):
     meridian("twin", "sample", "-o", tmp_path / "a.twin")

@@ -134,10 +134,13 @@ def test_a_replacement_names_each_file_that_a_node_still_lacks(site):
 
     for each in site.nodes:
         for file in (output / each.directory.name).iterdir():
-            install(file, each.directory)
+            if each.region != EAST or file.stem != "issuer":
+                install(file, each.directory)
     assert re.findall(r"\S+ replaces .*", site.fails(*replace)) == [f"node.pem replaces {certificate}"]
     (node.directory / "node.pem").rename(certificate)
-    site.run(*replace, "--confirm", "retire")
+    retired = site.run(*replace, "--confirm", "retire")
+    assert re.findall(r"\S+ replaces [^,]*", retired.stderr) == [f"issuer.pem replaces {site.of(EAST)[0].directory}/issuer.pem"]
+    assert "Finish `meridian kit replace`" not in retired.stdout
 
 
 def test_an_old_snapshot_never_serves_as_a_clone_or_in_place(site):

@@ -78,6 +78,7 @@ def test_an_evicted_region_is_an_alarm_until_it_is_readmitted(tmp_path):
         for _ in range(20):
             site.create_key(EAST, WEST)
         site.kill(EAST)
+        assert "has no Region `us-east-2`" in site.fails("region", "promote", "--lost", "us-east-2", "--to", WEST)
         promoted = site.run(*PROMOTE, "--kit", site.kit)
         outlook, details = promoted.stderr[promoted.stderr.index(f"While {EAST} is lost") :].splitlines()[:2]
         assert WITNESS in outlook and "status --if-lost" in details and "lost next" not in promoted.stderr

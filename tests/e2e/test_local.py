@@ -66,6 +66,19 @@ def test_start_waits_for_its_own_nodes_only_when_asked(binary, tmp_path):
         cluster.end()
 
 
+def test_a_start_reports_a_node_that_ends_at_once(small):
+    region = settings.REGIONS[0]
+    small.up()
+    small.kill(region)
+    (small.data_dir / region / "node-1" / "meridian.toml").write_text("nonsense")
+
+    def warnings():
+        return json.loads(small.local("start", region, "--json").stdout)["warnings"]
+
+    # On a busy machine, the node may take longer to end than the command waits.
+    assert wait_until(warnings, "a warning") == [f"{region}/1 failed to start (exit code 1)"]
+
+
 def test_another_program_on_the_port_of_a_node_is_not_taken_for_it(small):
     region = settings.REGIONS[0]
     small.up()

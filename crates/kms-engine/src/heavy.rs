@@ -20,7 +20,8 @@ static FOR_SHORT_WORK: Threads =
     LazyLock::new(|| low_priority().max_blocking_threads(processors()).build());
 
 /// Handing over a place takes about as long as a short computation, so each thread has a queue.
-const SHORT_PLACES_PER_THREAD: usize = 16;
+/// With a longer one, the signed responses would crowd the serving threads.
+const SHORT_PLACES_PER_THREAD: usize = 4;
 
 fn low_priority() -> Builder {
     let mut builder = Builder::new_current_thread();

@@ -56,7 +56,7 @@ pub enum RecoveryError {
     NotEverywhere(Vec<String>),
     #[error(
         "the old authority is still trusted. Copy the files in each of these directories to its \
-         node, as listed, and repeat the command:{}",
+         node, as listed, and repeat the command. From then on, use the `operator` directory beside them:{}",
         lines(.0)
     )]
     CertificatesNotInstalled(Vec<String>),

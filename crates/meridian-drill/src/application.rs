@@ -112,6 +112,13 @@ impl Application {
         };
         setup_ends(u64::MAX);
         let mut environment = ground.command_environment().await?;
+        if let Some(region) = &plan.region {
+            environment.set("AWS_REGION", region.as_str());
+            environment.set("AWS_DEFAULT_REGION", region.as_str());
+        }
+        if let Some(region) = environment.get("AWS_REGION") {
+            observer.event(format!("the default Region of your commands is {region}"));
+        }
         let workspace = Workspace::create(&mut environment)
             .map_err(|error| SetupError::Application(explain(&error)))?;
         let limit = plan.start_within.unwrap_or(START_TIMEOUT);

@@ -69,7 +69,9 @@ pub enum SetupError {
     #[error("cannot test the application: {0}")]
     Application(String),
     /// `--part` names one that the definition lacks.
-    #[error("the drill has no part `{0}`")]
+    #[error(
+        "the drill has no part `{0}`; `meridian drill show` lists those that --part can assign"
+    )]
     NoPart(String),
     /// `--lost` has no meaning in this drill.
     #[error(

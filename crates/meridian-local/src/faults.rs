@@ -116,19 +116,29 @@ async fn target_nodes(
     Ok(target.resolve(cluster, leader)?)
 }
 
-/// Describes those of `nodes` that are already known not to have started.
+/// Describes those of `nodes` that end at once, as with a taken port or a bad file. A node may need
+/// others to become ready, so this waits only briefly.
 pub(crate) async fn failed_starts(dir: &DataDir, nodes: &[NodeKey]) -> Result<Vec<String>, Error> {
-    let report = control::report(dir).await?;
-    let failed = report.nodes().filter_map(|(region, node)| {
-        let key = NodeKey::new(&region.name, node.id);
-        match &node.process {
-            ProcessState::Exited { how } if nodes.contains(&key) => {
-                Some(format!("{key} failed to start ({how})"))
+    let until = Instant::now() + Duration::from_millis(500);
+    let mut starting = nodes.to_vec();
+    let mut failed = Vec::new();
+    loop {
+        for (region, node) in control::report(dir).await?.nodes() {
+            let key = NodeKey::new(&region.name, node.id);
+            match &node.process {
+                ProcessState::Exited { how } if starting.contains(&key) => {
+                    failed.push(format!("{key} failed to start ({how})"))
+                }
+                ProcessState::Running if !node.ready => continue,
+                _ => {}
             }
-            _ => None,
+            starting.retain(|it| *it != key);
         }
-    });
-    Ok(failed.collect())
+        if starting.is_empty() || Instant::now() > until {
+            return Ok(failed);
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 }
 
 /// Returns when `nodes` serve, whatever the other nodes do.

@@ -93,7 +93,14 @@ impl Admin {
             if named.contains(&id) {
                 return Ok(key);
             }
+            let state = &self.group.applied().state;
             let advice = match &self.config.local {
+                _ if state
+                    .trust_root()
+                    .is_some_and(|it| it.replaced_recipients.contains(&id)) =>
+                {
+                    ": it belongs to a kit that has been replaced, so use the new kit".to_owned()
+                }
                 None => format!(
                     ": add `backup_recipients = [\"{id}\"]` at the top of each node's \
                      configuration, and restart the nodes one at a time"

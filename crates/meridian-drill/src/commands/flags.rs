@@ -20,7 +20,8 @@ const QUICK_KEYS: usize = 2;
 #[derive(Debug, Args)]
 pub(super) struct RunFlags {
     /// The Region to lose, in a drill that loses one [default: as the definition says; the first
-    /// data Region in `region-loss` and `aws-outage`].
+    /// data Region in `region-loss` and `aws-outage`]. In `aws-outage`, it is also your
+    /// application's default Region.
     #[arg(long, value_name = "REGION")]
     lost: Option<Region>,
     /// The Region that takes over, in a drill that promotes one [default: as the definition says].
@@ -245,6 +246,10 @@ impl RunFlags {
             ..self.application.clone()
         };
         definition.application = definition.application.clone().or(flags);
+        if definition.aws_rules && definition.application.exists() {
+            // A service that started in a survivor would never miss what it needs at home.
+            definition.application.region = self.lost.clone();
+        }
         let plan = &definition.application;
         let targets = &mut definition.targets;
         plan.check()?;

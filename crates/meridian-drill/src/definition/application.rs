@@ -53,6 +53,10 @@ pub struct ApplicationPlan {
     /// The application, which runs until the end of the drill.
     #[arg(skip)]
     pub command: Option<String>,
+    /// Its default Region, if that is not the cluster's first.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub region: Option<kms_types::Region>,
 }
 
 /// The step `restart-app`.
@@ -93,6 +97,7 @@ impl ApplicationPlan {
             waive: [self.waive, flags.waive].concat(),
             save_evidence: flags.save_evidence,
             command: flags.command.or(self.command),
+            region: flags.region,
         }
     }
 

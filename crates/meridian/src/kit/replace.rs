@@ -16,6 +16,7 @@ use kms_os::{
     file::{read_to_string, replace_private, write_private},
     say,
     system::now,
+    table::escape_text,
 };
 use kms_pki::{TlsPeer, authority::hosts::HostAuthority, certificate_from_pem, tls_peer::key_pin};
 use kms_recovery::{
@@ -274,11 +275,30 @@ async fn nodes_to_update(
 ) -> Result<Vec<String>, Failure> {
     let strict = new.operator("")?;
     let mut missing = Vec::new();
+    let mut left = Vec::new();
     for RegionLeader { client, view } in &mut leaders.0 {
         for member in client.status(Default::default()).await?.members {
             let dir = args.output.join(node_name(&view.region, member.node));
+            let digest = |name: &str| {
+                Some(kms_crypto::sha256(&[
+                    &kms_os::file::read(&dir.join(name)).ok()?
+                ]))
+            };
             // A node that was recovered or added with the new kit needs nothing.
             if strict.status(&member.cluster).await.is_ok() {
+                let reply = DeploymentView::of(&mut strict.connect(&member.cluster).await?)
+                    .await?
+                    .reply;
+                if read_to_string(&dir.join("node.pem")).is_ok_and(|it| it == reply.certificate)
+                    && !reply.tls_files.is_empty()
+                {
+                    let files = files_to_copy(|setting| reply.tls_files.get(setting), digest);
+                    left.extend(
+                        files
+                            .iter()
+                            .map(|it| format!("{} to {}: {it}", dir.display(), member.cluster)),
+                    );
+                }
                 continue;
             }
             let mut node = access.operator().connect(&member.cluster).await?;
@@ -306,14 +326,16 @@ async fn nodes_to_update(
                 })?;
             }
             missing.push(format!("{} to {}", dir.display(), member.cluster));
-            let digest = |name: &str| {
-                Some(kms_crypto::sha256(&[
-                    &kms_os::file::read(&dir.join(name)).ok()?
-                ]))
-            };
-            let files = files_to_copy(|setting| reply.tls_files.get(setting), digest);
+            let mut files = files_to_copy(|setting| reply.tls_files.get(setting), digest);
+            if files.is_empty() {
+                files.push("it has its files, but has not loaded them yet; `meridian status` shows any error".into());
+            }
             missing.extend(files.iter().map(|it| format!("  {it}")));
         }
+    }
+    // These nodes keep serving, but could not renew their certificates.
+    for file in left.iter().filter(|_| missing.is_empty()) {
+        kms_os::say_err!("warning: still to be copied from {}", escape_text(file));
     }
     Ok(missing)
 }
@@ -329,7 +351,7 @@ fn files_to_copy<'a>(
         ("ca.pem", "ca"),
         ("issuer.pem", "issuer"),
     ];
-    let mut lines = Vec::from_iter(files.into_iter().filter_map(|(name, setting)| {
+    Vec::from_iter(files.into_iter().filter_map(|(name, setting)| {
         let target = match configured(setting) {
             Some(file) if digest(name).is_some_and(|it| file.sha256 == it) => return None,
             Some(file) => file.path.clone(),
@@ -341,14 +363,7 @@ fn files_to_copy<'a>(
             "{name} replaces {target}{}",
             key.unwrap_or_default()
         ))
-    }));
-    if lines.is_empty() {
-        lines.push(
-            "it has its files, but has not loaded them yet; `meridian status` shows any error"
-                .into(),
-        );
-    }
-    lines
+    }))
 }
 
 #[cfg(test)]
@@ -381,7 +396,7 @@ mod tests {
             lines(&[("cert", "/c", 1), ("ca", "/a", 1), ("issuer", "/i.pem", 0)]),
             ["issuer.pem replaces /i.pem, and issuer.key the key beside it"]
         );
-        assert!(lines(&[("cert", "/c", 1), ("ca", "/a", 1)])[0].contains("has not loaded"));
+        assert!(lines(&[("cert", "/c", 1), ("ca", "/a", 1)]).is_empty());
         assert_eq!(lines(&[])[0], "node.pem replaces the file in `[tls] cert`");
     }
 }

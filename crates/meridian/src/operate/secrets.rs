@@ -216,7 +216,8 @@ impl<'a> Theft<'a> {
             Self::Node(_) | Self::Witness(_) => StolenFile::Node,
         };
         let exposed = file.exposes().filter(|it| match self {
-            Self::Kit => true,
+            // Without a record, this follows a replacement, which has retired the authority.
+            Self::Kit => record || it.kind != SecretKind::Authority,
             // Credentials are shared, and the Region may once have been the identity home.
             Self::Node(own) if own != region => {
                 matches!(it.kind, Credential | AccessKey | SecretKind::Sessions)

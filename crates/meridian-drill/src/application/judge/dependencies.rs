@@ -303,9 +303,9 @@ fn untested_outage(evidence: &GatewayEvidence) -> Option<String> {
     let work = own.filter(|it| it.service == "kms" && uses_key(&it.operation) == uses_keys);
     let regions = BTreeSet::from_iter(work.map(|it| it.region.clone()));
     let advice = match regions.first() {
-        Some(region) => format!(
-            "add a --check, fail it back first, or lose its Region with --part lost={region}"
-        ),
+        Some(region) => {
+            format!("add a --check, fail it back first, or lose its Region with --lost {region}")
+        }
         None => "probe something that needs KMS".to_owned(),
     };
     let reads_lost_data = |loss| {

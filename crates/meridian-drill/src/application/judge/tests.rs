@@ -574,7 +574,7 @@ fn a_health_check_is_no_use_of_the_lost_region() {
     run.encrypt(service, SPARE, 0);
     let judgement = run.judge(service, true);
     assert_eq!(outcome(&judgement), Inconclusive);
-    assert!(judgement.summary[0].ends_with("--part lost=eu-west-1."));
+    assert!(judgement.summary[0].ends_with("--lost eu-west-1."));
 }
 
 #[test]

@@ -207,8 +207,8 @@ pub(super) fn after_promotion(lost: &Region, now: &Forecast, next: &Forecasts) -
         .findings
         .iter()
         .filter(|it| it.precise_cause != Some(Cause::KeyState));
-    let broken =
-        failures(certain).map(|lines| format!("Without {lost}, something is broken now:{lines}"));
+    let broken = failures(certain)
+        .map(|lines| format!("If {lost} is really down, this is broken now:{lines}"));
     let last =
         format!("While {lost} is lost, keys that work only there are unavailable. {outlook}.");
     Vec::from_iter(broken.into_iter().chain([last]))

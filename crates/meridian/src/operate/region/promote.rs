@@ -6,6 +6,7 @@ use kms_admin::{
     access::Access,
     admin_messages::{self as messages, cost_request::Command},
     confirm::ConfirmArgs,
+    deployment::DeploymentView,
     operator::PromotedKey,
 };
 use kms_os::{say, say_err};
@@ -116,6 +117,9 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
         }
         (client, _) => client?,
     };
+    if let Some(lost) = lost {
+        check_is_known(&mut client, lost).await?;
+    }
     let what = match (&args.key, lost) {
         (Some(key), _) => messages::region_promote_request::What::Key(key.to_string()),
         (None, Some(lost)) => messages::region_promote_request::What::LostRegion(lost.to_string()),
@@ -214,6 +218,22 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
             keys: keys.len(),
         }),
     }
+}
+
+/// A misspelled Region has no keys, so its promotion would succeed and do nothing.
+async fn check_is_known(client: &mut AdminClient, lost: &Region) -> Result<(), Failure> {
+    // A node before 0.2.0 cannot tell, and this check must not stop a failover.
+    let Ok(DeploymentView { directory, .. }) = DeploymentView::of(client).await else {
+        return Ok(());
+    };
+    let removed = directory.removed.values().map(|it| &it.region);
+    if directory.voters.keys().chain(removed).any(|it| it == lost) {
+        return Ok(());
+    }
+    let known = Vec::from_iter(directory.voters.keys().map(Region::as_str)).join(", ");
+    Err(Failure::Description(format!(
+        "this deployment has no Region `{lost}`, only {known}"
+    )))
 }
 
 async fn send(
