@@ -30,6 +30,9 @@ class Emulation:
     def starting(self, *flags: Any, **variables: Any) -> Iterator[subprocess.Popen[bytes]]:
         """Kills the process at the end. Hooks belong in `init/ready.d`."""
         self.starts += 1
+        if not any(name.endswith(("SERVICES", "MERIDIAN_EMULATOR")) for name in variables):
+            # A hook would otherwise start any moto that this machine has.
+            variables["SERVICES"] = "kms"
         env = programs.environment(self.home) | {"TMPDIR": self.home / "tmp"} | variables
         words = ["env", "-i", *(f"{name}={value}" for name, value in env.items()), settings.BINARY]
         hooks = ["--init-dir", self.home / "init"] if (self.home / "init").exists() else []

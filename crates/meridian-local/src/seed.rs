@@ -32,7 +32,8 @@ use crate::{
     layout::{Cluster, DataDir},
 };
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than a gateway waits for an emulator, which may load its KMS only at the first key.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a replica may take to be enabled.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(100);
