@@ -139,7 +139,8 @@ def test_a_replacement_names_each_file_that_a_node_still_lacks(site):
     assert re.findall(r"\S+ replaces .*", site.fails(*replace)) == [f"node.pem replaces {certificate}"]
     (node.directory / "node.pem").rename(certificate)
     retired = site.run(*replace, "--confirm", "retire")
-    assert re.findall(r"\S+ replaces [^,]*", retired.stderr) == [f"issuer.pem replaces {site.of(EAST)[0].directory}/issuer.pem"]
+    issuer = site.of(EAST)[0].directory / "issuer.pem"
+    assert re.findall(r"\S+ replaces [^,]*", retired.stderr) == [f"issuer.pem replaces {issuer}"]
     assert "Finish `meridian kit replace`" not in retired.stdout
 
 

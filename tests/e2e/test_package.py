@@ -4,6 +4,8 @@ import hashlib
 import json
 import os
 import pathlib
+import re
+import shutil
 import subprocess
 import sys
 import time
@@ -56,6 +58,22 @@ def test_the_wheel_brings_the_program_and_a_green_test(made, tmp_path):
     assert (tmp_path / "venv/share/man/man1/meridian.1").is_file()
     print(f"green after {time.monotonic() - started:.1f} s")
     assert run(tmp_path / "venv" / "bin" / "meridian", "version").startswith("meridian ")
+
+
+@pytest.mark.full
+def test_the_wheel_runs_the_readmes_drill_outside_the_checkout(made, tmp_path):
+    run(sys.executable, "-m", "venv", tmp_path / "venv")
+    run(tmp_path / "venv/bin/pip", "install", one(made, "*.whl"))
+    shutil.copytree(settings.ROOT / "examples/failover", tmp_path / "examples/failover")
+    [block] = re.findall(r"```sh\n(cd examples/failover.*?)```", (settings.ROOT / "README.md").read_text(), re.DOTALL)
+    environment = {"PATH": f"{tmp_path}/venv/bin:/usr/bin:/bin:/sbin", "HOME": str(tmp_path)}
+    for service, verdict in (("weak", "FAILED"), ("corrected", "PASSED")):
+        script = "ip link set lo up\n" + block.replace("weak.py", f"{service}.py")
+        isolated = ["unshare", "--net", "sh", "-ec", script]
+        done = subprocess.run(isolated, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=600)
+        assert f"{verdict}  aws-outage" in done.stdout, done.stdout + done.stderr[-3000:]
+        assert done.returncode == int(service == "weak")
+        assert ("refuted: earlier-data" in done.stdout) == (service == "weak")
 
 
 def test_the_debian_package_is_one(made, tmp_path):
