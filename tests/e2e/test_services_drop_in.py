@@ -320,7 +320,7 @@ def handler(event, context):
 
 # moto runs functions only in Docker.
 @pytest.mark.parametrize("emulator", ["ministack"], indirect=True)
-def test_a_function_calls_the_front_and_is_counted(cloud):
+def test_a_function_calls_the_front_as_its_role(cloud):
     name, key, code, client = unique(), cloud.key(), io.BytesIO(), cloud.caller("lambda")
     Parameter(cloud.caller, name).create(cloud.key())
     Secret(cloud.caller, name).create(key)
@@ -334,10 +334,13 @@ def test_a_function_calls_the_front_and_is_counted(cloud):
     def invoke():
         return json.load(client.invoke(FunctionName=name, Payload=json.dumps({"name": name}))["Payload"])
 
+    assert "AccessDenied" in str(invoke())
+    decrypt = policy({"Effect": "Allow", "Action": "kms:Decrypt", "Resource": "*"})
+    cloud.caller("iam").put_role_policy(RoleName=role.rpartition("/")[2], PolicyName="keys", PolicyDocument=decrypt)
     assert invoke() == ["first", "first"]
     cloud.kms.disable_key(KeyId=key)
     assert "DecryptionFailure" in str(invoke())
-    assert any(name.startswith("lambda:Invoke") for name in cloud.unchecked())
+    assert not any(name.startswith("lambda:Invoke") for name in cloud.unchecked())
 
 
 def test_sns_and_s3_deliver_only_under_a_key_that_allows_them(cloud):

@@ -70,6 +70,8 @@ class Fixture:
         with concurrent.futures.ThreadPoolExecutor(8 if self.kind in ("local", "production") else 1) as pool:
             for _, group in itertools.groupby(calls, lambda call: (call.subject == USAGE, call.client(deployment))):
                 for call, response in pool.map(lambda call: (call, call.send(deployment)), group):
+                    if call.subject == LISTINGS and "Aliases" in response:
+                        response["Aliases"] = without_new_reserved(call.response["Aliases"], response["Aliases"])
                     found += [f"{call}: {text}" for text in differences(call.response, response)]
         assert not found, f"{len(found)} differences in {len(calls)} calls:\n" + "\n".join(found[:30])
 
@@ -80,6 +82,16 @@ class Fixture:
             found.setdefault(record["eventID"], []).append(record)
         lost = [record for record in self.audit_records if record not in found.get(record["eventID"], [])]
         assert self.audit_records and not lost, f"{len(lost)} audit records are lost or changed: {lost[:2]}"
+
+
+def without_new_reserved(recorded: list[dict[str, Any]], aliases: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """A later release may list the AWS managed alias of a further service, which has no key before its first use."""
+    known = {it["AliasName"] for it in recorded}
+    return [
+        it
+        for it in aliases
+        if it["AliasName"] in known or "TargetKeyId" in it or not it["AliasName"].startswith("alias/aws/")
+    ]
 
 
 @contextlib.contextmanager
