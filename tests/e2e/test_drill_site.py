@@ -286,6 +286,22 @@ def test_every_node_runs_after_a_signal_at_any_step(cluster, game_day, undo_file
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("has_terminal", [True, False])
+def test_a_hangup_does_not_end_a_repair_that_is_just_starting(cluster, game_day, undo_files, tmp_path, has_terminal):
+    running = game_day({"pause": THIRD}, {"hold": "10m"}, has_terminal=has_terminal)
+    running.until("step 2 of")
+    deadline = time.monotonic() + 30
+    while (tmp_path / "begun").read_text().count("\n") < 2:
+        assert time.monotonic() < deadline, "the resume command never began"
+        os.killpg(running.process.pid, signal.SIGHUP)
+        time.sleep(0.0002)
+    running.until("meridian: interrupted")
+    assert running.process.wait(120) == 1
+    assert_healed(cluster, tmp_path)
+    assert undo_files() == []
+
+
+@pytest.mark.slow
 def test_a_command_can_prompt_and_sigquit_waits_for_it_but_nohup_is_respected(cluster, game_day, tmp_path):
     prompt = "echo Password: >/dev/tty; read answer </dev/tty"
     nohup = ("sh", "-c", 'trap "" HUP; exec "$@"', "sh")
