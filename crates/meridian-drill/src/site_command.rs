@@ -3,6 +3,8 @@
 use meridian_local::protocol::Action;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::{
+    env,
+    ffi::OsString,
     fs::{self, File},
     io,
     os::unix::process::ExitStatusExt,
@@ -13,7 +15,7 @@ use tempfile::NamedTempFile;
 use tokio::{
     io::AsyncReadExt,
     process::{Child, Command},
-    time::timeout,
+    time::{Instant, timeout_at},
 };
 
 use crate::{
@@ -44,11 +46,12 @@ pub(crate) async fn run(
     }
     let stderr = log.as_ref().and_then(|it| it.as_file().try_clone().ok());
     command.stderr(stderr.map_or_else(Stdio::null, Stdio::from));
-    let mut child = timeout(limit.duration(), start(&mut command))
+    let deadline = Instant::now() + limit.duration();
+    let mut child = timeout_at(deadline, start(&mut command))
         .await
         .map_err(|_| failed(format!("did not start within {limit}")))?
         .map_err(|error| failed(error.to_string()))?;
-    let status = timeout(limit.duration(), child.wait()).await;
+    let status = timeout_at(deadline, child.wait()).await;
     // After a timeout, a script's children must not stop the node later. A command that shares the
     // drill's process group leads none, and is killed alone.
     if matches!(action, Action::Stop | Action::Kill | Action::Pause)
@@ -68,8 +71,9 @@ pub(crate) async fn run(
 
 /// Returns a shell that prints a line once it is out of the signals' reach, and then runs `words`.
 fn shielded(words: &[String]) -> Command {
-    const RUN: &str = r#"echo; exec "$@" >/dev/null"#;
-    let mut command = Command::new("/bin/sh");
+    // If the drill has been killed, nobody reads the line, and the command must still run.
+    const RUN: &str = r#"trap : PIPE; echo 2>/dev/null; exec "$@" >/dev/null"#;
+    let mut command = shell_that_keeps(env::vars_os().map(|(name, _)| name));
     // Only the terminal's foreground group can prompt, as ssh may. There, the command stays in the
     // drill's process group and ignores the signals instead.
     if File::open("/dev/tty").is_ok() {
@@ -79,6 +83,24 @@ fn shielded(words: &[String]) -> Command {
     }
     command.arg("sh").args(words);
     command
+}
+
+/// Debian's `sh` drops variables whose names it cannot use, such as `A-B` or an exported function.
+fn shell_that_keeps(mut variables: impl Iterator<Item = OsString>) -> Command {
+    const BASH: &str = "/bin/bash";
+    let is_identifier = |name: &[u8]| {
+        !name.first().is_some_and(u8::is_ascii_digit)
+            && name
+                .iter()
+                .all(|it| it.is_ascii_alphanumeric() || *it == b'_')
+    };
+    if variables.all(|name| is_identifier(name.as_encoded_bytes())) || !Path::new(BASH).exists() {
+        return Command::new("/bin/sh");
+    }
+    // So that bash reads no startup file, and passes exported functions on without using them.
+    let mut bash = Command::new(BASH);
+    bash.arg0("sh").arg("-p");
+    bash
 }
 
 /// A new process begins in the drill's process group, where a closing terminal's next SIGHUP can
@@ -121,5 +143,27 @@ mod tests {
         assert_eq!(outcome("echo; kill -TERM $$").await, (Some(15), 1));
         assert_eq!(outcome("kill -KILL $$").await, (Some(9), 1));
         assert_eq!(outcome("exit 1").await, (None, 1));
+    }
+
+    #[tokio::test]
+    async fn a_command_runs_although_nobody_reads_the_line() {
+        let folder = tempfile::tempdir().unwrap();
+        let (reader, writer) = io::pipe().unwrap();
+        drop(reader);
+        let mut shell = shielded(&["touch".to_owned(), "repaired".to_owned()]);
+        let status = shell.current_dir(&folder).stdout(writer).status().await;
+        assert!(status.unwrap().success());
+        assert!(folder.path().join("repaired").exists());
+    }
+
+    #[tokio::test]
+    async fn a_command_gets_variables_of_any_name() {
+        for name in ["PLAIN_1", "A-B", "a.b", "1ST", "BASH_FUNC_repair%%"] {
+            let mut shell = shell_that_keeps([name.into()].into_iter());
+            shell.env(name, "() { :; }");
+            shell.args(["-c", r#"exec printenv "$1""#, "sh", name]);
+            let printed = shell.output().await.unwrap().stdout;
+            assert_eq!(String::from_utf8_lossy(&printed), "() { :; }\n", "{name}");
+        }
     }
 }
