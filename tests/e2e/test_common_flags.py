@@ -25,6 +25,21 @@ def test_every_built_in_drill_runs_by_name_and_takes_lost_if_it_loses_a_region(b
     assert "leader-loss" in meridian("drill", "leader-los", check=False).stderr
 
 
+@pytest.mark.parametrize(
+    ("part", "flags"),
+    [
+        ("lost", ["--lost", "sa-east-1"]),
+        ("lost", ["--part", "lost=sa-east-1"]),
+        ("successor", ["--promote", "sa-east-1"]),
+    ],
+)
+def test_an_overridden_part_is_reported(binary, tmp_path, part, flags):
+    for region in (WEST, "sa-east-1"):
+        said = meridian("drill", "region-loss", "--part", f"{part}={region}", *flags, "--store", tmp_path, check=False)
+        assert f"`sa-east-1` to be `{part}`" in said.stderr
+        assert (f"overrides --part {part}={region} with sa-east-1" in said.stderr) == (region == WEST)
+
+
 @pytest.mark.slow
 def test_a_drill_loses_the_named_region_and_leaves_only_its_own_reports(binary, tmp_path):
     reports = tmp_path / "new" / "reports"

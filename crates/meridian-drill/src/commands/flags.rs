@@ -2,6 +2,7 @@
 
 use clap::Args;
 use kms_admin::confirm::ConfirmArgs;
+use kms_os::say_err;
 use kms_types::{NodeId, Region};
 use std::{io::IsTerminal, path::PathBuf};
 
@@ -192,6 +193,14 @@ impl RunFlags {
             let unknown = || SetupError::NoPart(name.clone());
             let part = parts::named(&mut definition, &name).ok_or_else(unknown)?;
             *part = Part::Named(region);
+        }
+        // Not an error, because scripts may rely on a later flag overriding an earlier one.
+        for (name, region) in &self.part {
+            if let Some(Part::Named(used)) = parts::named(&mut definition, name)
+                && used != region
+            {
+                say_err!("warning: another flag overrides --part {name}={region} with {used}");
+            }
         }
         if let Some(rotations) = self.rotations
             && !definition.set_rotations(rotations.max(1))
