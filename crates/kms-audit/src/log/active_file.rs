@@ -5,6 +5,7 @@
 //! audit-<node>.jsonl                     appended to
 //! audit-<node>.journal                   its newest lines once more: see journal.rs
 //! audit-<node>.start                     the tree before the active file: see record_tree.rs
+//! audit-<node>.last                      the name of the newest full file: see full_name.rs
 //! audit-<node>.watermark                 how many records there are: see watermark.rs
 //! audit-<node>.lost                      records that a start did not find: see watermark.rs
 //! audit-<node>-<first time>.jsonl        full, never changed again
@@ -15,6 +16,7 @@
 //! audit-<node>.jsonl.<offset>.unplaced   acknowledged lines of the journal, where the file has others
 //! ```
 
+mod full_name;
 mod journal;
 pub(crate) mod scan;
 mod tail;
@@ -41,11 +43,12 @@ use crate::{
     search::index_full_file,
     store::{
         disk::{has_room, private},
-        full_file::{self, full_files},
+        full_file::full_files,
         record_tree::RecordTree,
         watermark::Watermark,
     },
 };
+use full_name::FullName;
 use journal::{JOURNAL_BYTES, Journal, Journaled};
 use scan::Scan;
 use tail::Published;
@@ -65,8 +68,8 @@ pub(crate) struct ActiveFile {
     journal: Journal,
     length_bytes: u64,
     inode: u64,
-    /// The time in the name of the newest full file.
-    last_name_time: Timestamp,
+    /// The name of the newest full file.
+    last_name: FullName,
     tail: SharedTail,
     watermark: Watermark,
     tree: SharedTree,
@@ -132,10 +135,8 @@ impl ActiveFile {
         let watermark = watermark.map_err(open_error("check the length of", &path))?;
         let inode = file.metadata().map_err(open_error("open", &path))?.ino();
         let opened = Self {
-            last_name_time: full
-                .last()
-                .and_then(|last| name_time(last))
-                .unwrap_or_default(),
+            last_name: full_name::newest(&full, &path)
+                .map_err(open_error("read the last name of", &path))?,
             id,
             directory: directory.to_owned(),
             stem,
@@ -185,11 +186,7 @@ impl ActiveFile {
     fn publish_tail(&self, first: Timestamp) {
         let mut tail = self.tail.lock();
         let published = tail.get_or_insert_with(|| Published {
-            // Names give the order of the files, and a recovered record may be days old.
-            name_time: match first.as_millis() / 1000 < self.last_name_time.as_millis() / 1000 {
-                true => self.last_name_time.plus_millis(1000),
-                false => first,
-            },
+            name: self.last_name.next(first),
             inode: self.inode,
             length_bytes: 0,
         });
@@ -292,8 +289,8 @@ impl ActiveFile {
     fn rotate(&mut self) -> io::Result<()> {
         self.checkpoint()?;
         let published = self.tail.lock().clone();
-        let time = published.ok_or(io::ErrorKind::NotFound)?.name_time;
-        let full = free_full_name(&self.directory, &self.stem, time)?;
+        let name = published.ok_or(io::ErrorKind::NotFound)?.name;
+        let full = name.free_path(&self.directory, &self.stem)?;
         // Under one lock, so that a search sees the tree and the names change together.
         let mut tree = self.lock_tree();
         tree.close(&full)?;
@@ -309,30 +306,15 @@ impl ActiveFile {
         if let Err(error) = self.lock_tree().save_start(&start) {
             tracing::warn!(%error, "cannot save the start position of the active audit file");
         }
+        full_name::save(&full, &self.path);
         self.length_bytes = 0;
         self.inode = self.file.metadata()?.ino();
-        self.last_name_time = time;
+        self.last_name = FullName::of(&full).unwrap_or(name);
         *self.tail.lock() = None;
         tracing::info!(path = %full.display(), "rotated the audit log");
         index_full_files(vec![full], self.options.reserve_bytes);
         Ok(())
     }
-}
-
-/// The first unused name of a full file with this time.
-fn free_full_name(directory: &Path, stem: &str, time: Timestamp) -> io::Result<PathBuf> {
-    let time = time.to_iso_basic();
-    let name = |n| match n {
-        1 => format!("{stem}-{time}.jsonl"),
-        n => format!("{stem}-{time}-{n}.jsonl"),
-    };
-    free_name(|n| directory.join(name(n)), full_file::exists)
-}
-
-/// The time in the name of a full file, such as `20260202T024000Z`.
-fn name_time(full: &Path) -> Option<Timestamp> {
-    let time = full.file_stem()?.to_str()?.split('-').nth(2)?;
-    Timestamp::parse_iso(time)
 }
 
 /// The name that the log has, or gets now.

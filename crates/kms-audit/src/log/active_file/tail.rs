@@ -1,6 +1,5 @@
 //! Read access to the durable part of the active file, for copying it to another node.
 
-use kms_types::Timestamp;
 use std::{
     fs::File,
     io,
@@ -9,7 +8,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use super::free_full_name;
+use super::full_name::FullName;
 
 /// The active file, opened for reading.
 #[derive(Debug)]
@@ -25,8 +24,8 @@ pub struct ActiveTail {
 /// What the writer publishes about an active file that has records.
 #[derive(Debug, Clone)]
 pub(super) struct Published {
-    /// The time in the file's future name.
-    pub(super) name_time: Timestamp,
+    /// The name that the file gets when it is full.
+    pub(super) name: FullName,
     pub(super) inode: u64,
     pub(super) length_bytes: u64,
 }
@@ -45,7 +44,7 @@ impl SharedTail {
             return Ok(None);
         };
         // The name comes first: it is right only if the file has not been rotated yet.
-        let path = free_full_name(directory, stem, published.name_time)?;
+        let path = published.name.free_path(directory, stem)?;
         let file = File::open(directory.join(format!("{stem}.jsonl")))?;
         if file.metadata()?.ino() != published.inode {
             return Err(io::ErrorKind::Interrupted.into());

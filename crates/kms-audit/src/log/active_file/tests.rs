@@ -132,6 +132,51 @@ fn full_files_are_renamed_after_their_first_record_and_never_replaced() {
     assert_eq!(fs::read(file.path()).unwrap(), line(2));
 }
 
+/// Archives and other nodes know a file by its name, which they learn while it is still active.
+#[test]
+fn a_file_keeps_a_name_of_its_own_through_deletions_restarts_and_clock_changes() {
+    const STEPS: u32 = 3;
+    for case in 0..5_u32.pow(STEPS) {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        let open = || ActiveFile::open(directory, 1, rotated_at(1)).unwrap();
+        let listed = || full_files(directory, "audit-1").unwrap();
+        let announced = |it: &ActiveFile| it.tail.open(directory, "audit-1").unwrap().unwrap().name;
+        let delete = |paths: &[PathBuf]| paths.iter().for_each(|it| fs::remove_file(it).unwrap());
+        let mut file = open();
+        let mut time = TIME;
+        let mut used = Vec::new();
+        append(&mut file, &line(0)).unwrap();
+        for step in (0..STEPS).map(|n| case / 5_u32.pow(n) % 5).chain([0]) {
+            let name = announced(&file);
+            let full = listed();
+            match step {
+                1 => delete(&full[..full.len().min(1)]),
+                2 => {
+                    if !full.is_empty() && case % 2 == 0 {
+                        // As after an upgrade, or a crash during a rotation.
+                        delete(&[directory.join("audit-1.last")]);
+                        drop(file);
+                        file = open();
+                    }
+                    delete(&full);
+                    drop(file);
+                    file = open();
+                }
+                3 => time = time.plus_millis(1000),
+                4 => time = Timestamp::from_millis(time.as_millis() - 1000),
+                _ => {}
+            }
+            assert_eq!(announced(&file), name, "case {case}");
+            let line = format!("{{\"eventTime\":\"{}\"}}\n", time.to_rfc3339());
+            append_at(&mut file, line.as_bytes(), time).unwrap();
+            assert_eq!(listed().last(), Some(&directory.join(&name)), "case {case}");
+            assert!(!used.contains(&name), "case {case}: {name} after {used:?}");
+            used.push(name);
+        }
+    }
+}
+
 #[test]
 fn reopened_file_remembers_its_first_time_for_rotation() {
     let directory = tempfile::tempdir().unwrap();
@@ -263,7 +308,7 @@ pub(crate) fn on_a_full_disk() -> ActiveFile {
         journal: Journal::open(tempfile::tempfile().unwrap(), "").unwrap().0,
         length_bytes: 0,
         inode: 0,
-        last_name_time: Timestamp::default(),
+        last_name: FullName::default(),
         tail: SharedTail::default(),
         watermark: Watermark::open(&elsewhere.path().join("full"), "", 0).unwrap(),
         id: String::new(),
