@@ -73,7 +73,7 @@ pub(crate) async fn run(
 fn shielded(words: &[String]) -> Command {
     // If the drill has been killed, nobody reads the line, and the command must still run.
     const RUN: &str = r#"trap : PIPE; echo 2>/dev/null; exec "$@" >/dev/null"#;
-    let mut command = shell_that_keeps(env::vars_os().map(|(name, _)| name));
+    let mut command = shell_that_keeps(&Vec::from_iter(env::vars_os().map(|(name, _)| name)));
     // Only the terminal's foreground group can prompt, as ssh may. There, the command stays in the
     // drill's process group and ignores the signals instead.
     if File::open("/dev/tty").is_ok() {
@@ -86,7 +86,7 @@ fn shielded(words: &[String]) -> Command {
 }
 
 /// Debian's `sh` drops variables whose names it cannot use, such as `A-B` or an exported function.
-fn shell_that_keeps(mut variables: impl Iterator<Item = OsString>) -> Command {
+fn shell_that_keeps(variables: &[OsString]) -> Command {
     const BASH: &str = "/bin/bash";
     let is_identifier = |name: &[u8]| {
         !name.first().is_some_and(u8::is_ascii_digit)
@@ -94,7 +94,14 @@ fn shell_that_keeps(mut variables: impl Iterator<Item = OsString>) -> Command {
                 .iter()
                 .all(|it| it.is_ascii_alphanumeric() || *it == b'_')
     };
-    if variables.all(|name| is_identifier(name.as_encoded_bytes())) || !Path::new(BASH).exists() {
+    let needs_bash = !variables
+        .iter()
+        .all(|it| is_identifier(it.as_encoded_bytes()));
+    // Bash would replace these with its own options, and a script could lose its `errexit`.
+    let has_options = variables
+        .iter()
+        .any(|it| it == "SHELLOPTS" || it == "BASHOPTS");
+    if !needs_bash || has_options || !Path::new(BASH).exists() {
         return Command::new("/bin/sh");
     }
     // So that bash reads no startup file, and passes exported functions on without using them.
@@ -159,11 +166,13 @@ mod tests {
     #[tokio::test]
     async fn a_command_gets_variables_of_any_name() {
         for name in ["PLAIN_1", "A-B", "a.b", "1ST", "BASH_FUNC_repair%%"] {
-            let mut shell = shell_that_keeps([name.into()].into_iter());
+            let mut shell = shell_that_keeps(&[name.into()]);
             shell.env(name, "() { :; }");
             shell.args(["-c", r#"exec printenv "$1""#, "sh", name]);
             let printed = shell.output().await.unwrap().stdout;
             assert_eq!(String::from_utf8_lossy(&printed), "() { :; }\n", "{name}");
         }
+        let shell = shell_that_keeps(&["A-B".into(), "SHELLOPTS".into()]);
+        assert_eq!(shell.as_std().get_program(), "/bin/sh");
     }
 }
