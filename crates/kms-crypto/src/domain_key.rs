@@ -9,6 +9,7 @@ use crate::{
     CryptoError, KeyMaterial, WrappedMaterial,
     aead::{self, NONCE_BYTES},
     primitives::hmac_sha256,
+    stack,
     transcript::Transcript,
 };
 
@@ -65,8 +66,9 @@ impl DomainKey {
     ) -> WrappedMaterial {
         let nonce = entropy.array::<NONCE_BYTES>();
         let aad = self.aad(key, material.spec(), material_id);
-        let sealed = aead::seal_secret(&self.bytes, &nonce, &aad, material.expose())
-            .expect("a material always seals");
+        let seal = || aead::seal_secret(&self.bytes, &nonce, &aad, material.expose());
+        let sealed =
+            stack::wiped_if_private(material.spec(), seal).expect("a material always seals");
         WrappedMaterial {
             domain_version: self.version,
             nonce,
@@ -88,15 +90,12 @@ impl DomainKey {
                 held: self.version,
             });
         }
-        aead::open_secret(
-            &self.bytes,
-            &wrapped.nonce,
-            &self.aad(key, spec, material_id),
-            &wrapped.sealed,
-        )
-        .ok()
-        .and_then(|bytes| KeyMaterial::from_canonical(spec, bytes))
-        .ok_or(CryptoError::InvalidWrappedKey)
+        let aad = self.aad(key, spec, material_id);
+        let open = || aead::open_secret(&self.bytes, &wrapped.nonce, &aad, &wrapped.sealed);
+        stack::wiped_if_private(spec, open)
+            .ok()
+            .and_then(|bytes| KeyMaterial::from_canonical(spec, bytes))
+            .ok_or(CryptoError::InvalidWrappedKey)
     }
 
     /// A key for another use than wrapping materials; one label, one use.

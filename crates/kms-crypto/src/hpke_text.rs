@@ -12,7 +12,7 @@ use hpke::{
 use kms_types::Entropy;
 use zeroize::Zeroizing;
 
-use crate::{CryptoError, Envelope, entropy_rng::EntropyRng};
+use crate::{CryptoError, Envelope, entropy_rng::EntropyRng, stack};
 
 const TAG_BYTES: usize = 16;
 
@@ -25,15 +25,17 @@ pub(crate) fn seal<K: Kem>(
     entropy: &mut dyn Entropy,
 ) -> Result<Envelope, CryptoError> {
     let mut body = Zeroizing::new(plaintext.to_vec());
-    let (encapsulated, tag) = single_shot_seal_inout_detached_with_rng::<AesGcm256, HkdfSha256, K>(
-        &OpModeS::Base,
-        to,
-        info,
-        InOutBuf::from(body.as_mut_slice()),
-        // `info` binds everything; the additional data has nothing to add.
-        b"",
-        &mut EntropyRng(entropy),
-    )
+    let (encapsulated, tag) = stack::wiped_after(|| {
+        single_shot_seal_inout_detached_with_rng::<AesGcm256, HkdfSha256, K>(
+            &OpModeS::Base,
+            to,
+            info,
+            InOutBuf::from(body.as_mut_slice()),
+            // `info` binds everything; the additional data has nothing to add.
+            b"",
+            &mut EntropyRng(entropy),
+        )
+    })
     .map_err(|_| CryptoError::Primitive {
         primitive: "HPKE seal",
     })?;
@@ -53,15 +55,18 @@ pub(crate) fn open<K: Kem>(
     let encapsulated = K::EncappedKey::from_bytes(&envelope.encapsulated).ok()?;
     let (body, tag) = envelope.sealed.split_last_chunk::<TAG_BYTES>()?;
     let mut bytes = Zeroizing::new(body.to_vec());
-    single_shot_open_inout_detached::<AesGcm256, HkdfSha256, K>(
-        &OpModeR::Base,
-        with,
-        &encapsulated,
-        info,
-        InOutBuf::from(bytes.as_mut_slice()),
-        b"",
-        &AeadTag::from_bytes(tag).ok()?,
-    )
+    let tag = AeadTag::from_bytes(tag).ok()?;
+    stack::wiped_after(|| {
+        single_shot_open_inout_detached::<AesGcm256, HkdfSha256, K>(
+            &OpModeR::Base,
+            with,
+            &encapsulated,
+            info,
+            InOutBuf::from(bytes.as_mut_slice()),
+            b"",
+            &tag,
+        )
+    })
     .ok()?;
     Some(bytes)
 }

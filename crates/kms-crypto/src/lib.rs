@@ -45,6 +45,7 @@ pub mod session_token;
 pub mod signature;
 pub mod signing;
 pub mod sigv4;
+mod stack;
 mod transcript;
 mod wrapped;
 #[cfg(test)]

@@ -17,6 +17,7 @@ use crate::{
     CryptoError, DomainKey,
     aead::{self, NONCE_BYTES},
     asymmetric::rsa,
+    stack,
     transcript::{key_id_bytes, parse_key_id},
 };
 
@@ -60,7 +61,8 @@ pub(super) fn seal(
     let nonce = entropy.array::<NONCE_BYTES>();
     // Always encodes: `WrappingKey::generate` makes no key that the tables lack.
     let plaintext = encode(key).ok_or(CryptoError::InvalidImportToken)?;
-    let sealed = aead::seal_secret(&domain.derive(LABEL), &nonce, &header, &plaintext)?;
+    let seal = || aead::seal_secret(&domain.derive(LABEL), &nonce, &header, &plaintext);
+    let sealed = stack::wiped_after(seal)?;
     Ok([header.as_slice(), &nonce, &sealed].concat())
 }
 
@@ -104,7 +106,7 @@ pub(super) fn open(domain: &DomainKey, token: &[u8]) -> Result<WrappingKey, Cryp
 fn decrypt(domain: &DomainKey, token: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     let (header, rest) = token.split_first_chunk::<HEADER_BYTES>()?;
     let (nonce, sealed) = rest.split_first_chunk::<NONCE_BYTES>()?;
-    aead::open_secret(&domain.derive(LABEL), nonce, header, sealed).ok()
+    stack::wiped_after(|| aead::open_secret(&domain.derive(LABEL), nonce, header, sealed)).ok()
 }
 
 fn decode(plaintext: &[u8]) -> Option<WrappingKey> {
