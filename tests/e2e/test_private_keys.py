@@ -1,5 +1,6 @@
 """The cache of parsed private keys, and the threads of RSA operations."""
 
+import os
 import pathlib
 import signal
 import time
@@ -92,6 +93,8 @@ def test_a_private_key_leaves_memory_within_seconds_or_at_once_without_the_cache
         process = machines.running[node]
         process.send_signal(signal.SIGSTOP)
         try:
+            # The signal only asks. A thread that still runs may unmap what is being read.
+            os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
             # As it is encoded, and as the library computes with it.
             forms = [private.private_numbers().d.to_bytes(256, order) for order in ("big", "little")]
             return any(is_in_memory(process.pid, form) for form in forms)
