@@ -72,8 +72,12 @@ def material(kms, key):
 
 def verify_audit_logs(stored, cluster):
     removed = {f"--lost={log.name}" for log in stored.directory.glob(f"*/*/data/remembered/{REMOVED}-*")}
-    logs = cluster.operator("audit", "verify", *removed)["logs"]
-    assert sum(log["genuine"] for log in logs) >= len(stored.audit_records)
+
+    def genuine():
+        return sum(log["genuine"] for log in cluster.operator("audit", "verify", *removed)["logs"])
+
+    # The release stopped before other Regions had its last hashes. Until they do, those records are `notCovered`.
+    wait_until(lambda: genuine() >= len(stored.audit_records), "the stored records are verified", timeout_s=15)
 
 
 def decrypt_file(stored, cluster):
