@@ -210,7 +210,7 @@ def lying_proxy(cluster, lie):
 
 
 def test_every_check_in_the_source_has_a_case():
-    sources = (settings.ROOT / "crates" / "meridian-drill" / "src").rglob("*.rs")
+    sources = (settings.ROOT / "crates" / "lab" / "meridian-drill" / "src").rglob("*.rs")
     code = "".join(path.read_text().partition("mod tests {")[0] for path in sources if path.stem != "tests")
     start = r"(?:checks\s*\.(?:add|none)\(|Check::(?:new|none)\(|let (?:name|promise) =)\s*(?:format!\(\s*)?"
     names = set(re.findall(start + r'"([^"]* [^"]* [^"]*)"', code))

@@ -71,8 +71,9 @@ def checker(name: str, tests: set[str], *filters: str) -> Step:
 
 
 def integration_tests(crate: str) -> set[str]:
-    files = {path.stem for path in ROOT.glob(f"crates/{crate}/tests/*.rs")}
-    return files | {path.parent.name for path in ROOT.glob(f"crates/{crate}/tests/*/main.rs")}
+    folders = [manifest.parent / "tests" for manifest in ROOT.glob(f"crates/**/{crate}/Cargo.toml")]
+    files = {path.stem for folder in folders for path in folder.glob("*.rs")}
+    return files | {path.parent.name for folder in folders for path in folder.glob("*/main.rs")}
 
 
 def test_flags(tests: set[str]) -> str:

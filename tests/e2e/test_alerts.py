@@ -11,7 +11,7 @@ from harness import settings
 from harness.prometheus import program
 
 RULES = settings.ROOT / "deploy" / "prometheus" / "alerts.yml"
-METRICS = settings.ROOT / "crates" / "kms-node" / "src" / "telemetry" / "metrics.rs"
+METRICS = settings.ROOT / "crates" / "server" / "kms-node" / "src" / "telemetry" / "metrics.rs"
 CALLS = "meridian_api_calls_total"
 BUCKETS = 'meridian_api_call_seconds_bucket{operation="Encrypt",le="%s"}'
 # The longest that an alert waits is a day. Values come every five minutes; `a+bxN` begins at a and grows by b.

@@ -17,7 +17,7 @@ from harness.cluster import Cluster
 from harness.raw import call
 
 REGION = settings.REGIONS[0]
-SOURCES = ["kms-http/src/shapes", "kms-ops/src/cryptography", "kms-types/src"]
+SOURCES = ["server/kms-http/src/shapes", "core/kms-ops/src/cryptography", "core/kms-types/src"]
 
 
 def members(shape: Shape | None, path: tuple[str | int, ...] = ()) -> Iterator[tuple[tuple[str | int, ...], Shape]]:

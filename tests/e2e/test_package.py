@@ -100,7 +100,7 @@ def test_the_tarball_has_man_pages_and_the_manual(made):
 
 def test_the_licenses_of_all_dependencies_are_shipped(made):
     text = run("tar", "xOf", one(made, "*-linux.tar.gz"), "--wildcards", "*/THIRD-PARTY-LICENSES")
-    own = {path.name for path in (settings.ROOT / "crates").iterdir()}
+    own = {path.parent.name for path in settings.ROOT.glob("crates/**/Cargo.toml")}
     for crate in json.loads(one(made, "*.cdx.json").read_text())["components"]:
         assert crate["name"] in own or f"\n{crate['name']} {crate['version']}: " in text
     assert ": aws-lc/LICENSE" in text and "Permission is hereby granted" in text

@@ -1,6 +1,6 @@
 """Recoveries by an operator who uses an old copy, a lab's copy, an old kit or the wrong files.
 
-crates/kms-recovery tests the decisions. These tests prove that running nodes obey them.
+crates/tools/kms-recovery tests the decisions. These tests prove that running nodes obey them.
 """
 
 import datetime

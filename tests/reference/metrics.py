@@ -8,7 +8,7 @@ import re
 from harness import settings
 from reference.markdown import table
 
-SOURCES = settings.ROOT / "crates" / "kms-node" / "src" / "telemetry"
+SOURCES = settings.ROOT / "crates" / "server" / "kms-node" / "src" / "telemetry"
 # A metric's name, followed by its help text as the next string literal.
 DECLARATION = re.compile(r'"(meridian_\w+)"([^"]*)"([^"]* [^"]*)"')
 INTRODUCTION = """# Metrics

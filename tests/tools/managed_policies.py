@@ -14,7 +14,7 @@ import sys
 import zipfile
 from typing import Any
 
-TABLE = pathlib.Path(__file__).parents[2] / "crates/kms-ops/src/authorization/aws_policies/common.tsv"
+TABLE = pathlib.Path(__file__).parents[2] / "crates/core/kms-ops/src/authorization/aws_policies/common.tsv"
 # A longer document keeps only the actions of SERVICES.
 MAX_WHOLE_CHARS = 400
 SERVICES = ("kms", "iam", "sts", "cloudtrail", "*")

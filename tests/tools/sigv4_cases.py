@@ -17,7 +17,7 @@ from botocore.auth import SigV4Auth, SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-OUTPUT = pathlib.Path(__file__).resolve().parents[2] / "crates/kms-sigv4-verify/src/botocore_cases.json"
+OUTPUT = pathlib.Path(__file__).resolve().parents[2] / "crates/shared/kms-sigv4-verify/src/botocore_cases.json"
 ACCESS_KEY_ID = "AKIAMERIDIANEXAMPLE0"
 SECRET = "not/a+real=secret/MERIDIAN+EXAMPLE+KEY00"
 JSON = ("Content-Type", "application/x-amz-json-1.1")

@@ -12,7 +12,7 @@ APART = {"kms-sim"}
 
 def test_only_the_simulation_asks_for_test_features():
     asked = {}
-    for path in (settings.ROOT / "crates").glob("*/Cargo.toml"):
+    for path in settings.ROOT.glob("crates/**/Cargo.toml"):
         manifest = tomllib.loads(path.read_text())
         for kind in ("dependencies", "dev-dependencies", "build-dependencies"):
             for name, wanted in manifest.get(kind, {}).items():

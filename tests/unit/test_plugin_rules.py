@@ -11,7 +11,7 @@ from harness import settings
 
 
 def test_kms_fresh_keeps_the_access_keys_that_the_gateways_table_says():
-    table = settings.ROOT / "crates/meridian-services/src/placeholders/cases.txt"
+    table = settings.ROOT / "crates/lab/meridian-services/src/placeholders/cases.txt"
     cases = [line.split() for line in table.read_text().splitlines() if not line.startswith("#")]
     for key, _, expected in cases:
         assert ("kept" if KNOWN_KEY.fullmatch(key) else "replaced") == expected, key

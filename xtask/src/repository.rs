@@ -47,6 +47,16 @@ impl Repository {
         self.files.iter().any(listed) || self.root.join(path).is_file()
     }
 
+    /// The folder of one of our crates, with a `/` at its end.
+    pub(crate) fn crate_folder(&self, name: &str) -> String {
+        let end = format!("/{name}/Cargo.toml");
+        let mut manifests = self.under("crates/", &end);
+        match manifests.next() {
+            Some(manifest) => manifest.path.trim_end_matches("Cargo.toml").to_owned(),
+            None => format!("{name}/"),
+        }
+    }
+
     /// Files whose path starts with `prefix` and ends with `suffix`.
     pub(crate) fn under<'a>(
         &'a self,

@@ -48,6 +48,10 @@ fn reports() -> Result<Vec<Report>, String> {
             layers::check(&layers::order(&repository), &workspace),
         ),
         (
+            "the folders of crates follow the code map",
+            layers::check_folders(&layers::order(&repository), &repository),
+        ),
+        (
             "a core without clock, randomness, files, sockets, async",
             core_tree::check(&root)?,
         ),

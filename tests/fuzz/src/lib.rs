@@ -1,7 +1,7 @@
 //! Every parser that a stranger reaches, as a function of bytes that panics when a rule is broken.
 //!
 //! libFuzzer feeds them (`fuzz_targets/`), and the ordinary tests run the corpus through them
-//! (`crates/kms-node/tests/fuzz_corpus.rs`). docs/internals/verification.md says how. Beside the
+//! (`kms-node/tests/fuzz_corpus.rs`). docs/internals/verification.md says how. Beside the
 //! rule that a target states itself, each keeps invariant H1: what it allocates stays within a
 //! constant times its input.
 
@@ -28,7 +28,7 @@ mod xks_request;
     unreachable_pub,
     reason = "the benchmarks use more of it, and targets less"
 )]
-#[path = "../../../crates/kms-ops/benches/decisions/region.rs"]
+#[path = "../../../crates/core/kms-ops/benches/decisions/region.rs"]
 mod region;
 
 use kms_state::{Command, Origin, Proposal};

@@ -25,7 +25,7 @@ pub(crate) fn check(repository: &Repository) -> Vec<Problem> {
 }
 
 fn shipped_sources(repository: &Repository, name: &str) -> Sources {
-    let folder = format!("crates/{name}/");
+    let folder = repository.crate_folder(name);
     let mut sources = Sources::new();
     let mut of_tests = Vec::new();
     for file in repository.under(&folder, ".rs") {
@@ -77,6 +77,7 @@ mod tests {
     fn a_circle_is_a_problem_and_an_arrow_is_none() {
         let with = |code| {
             check(&Repository::of(&[
+                ("crates/meridian/Cargo.toml", ""),
                 ("crates/meridian/src/a.rs", "use crate::b::B;\n"),
                 ("crates/meridian/src/b.rs", code),
             ]))

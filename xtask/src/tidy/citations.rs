@@ -9,7 +9,7 @@ use crate::{problem::Problem, repository::Repository};
 use std::collections::BTreeSet;
 
 const REFERENCES: &str = "docs/internals/references.md";
-const OPERATIONS: &str = "crates/kms-types/src/operation.rs";
+const OPERATIONS: &str = "crates/core/kms-types/src/operation.rs";
 
 /// Keys that stand nowhere in the references.
 pub(crate) fn check(repository: &Repository) -> Vec<Problem> {

@@ -22,6 +22,12 @@ pub(crate) const CORE: [&str; 6] = [
     "kms-ops",
 ];
 
+/// The folders of `crates`, lowest layer first.
+const LAYERS: [&str; 5] = ["core", "shared", "server", "tools", "lab"];
+
+/// Crates above all layers. Users name the paths of the first two.
+const OUTSIDE_LAYERS: [&str; 3] = ["meridian", "meridian-testkit", "xtask"];
+
 /// Libraries with a few homes only.
 const HOMES: &[(&str, &[&str])] = &[
     // The migration reads what an earlier release stored with sled and openraft.
@@ -101,6 +107,26 @@ pub(crate) fn check(order: &[&str], workspace: &Workspace) -> Vec<Problem> {
         .flat_map(|(name, used)| of_crate(name, used, order, workspace))
         .chain(CLIENTS.iter().flat_map(|name| of_client(name, workspace)))
         .collect()
+}
+
+/// Requires the code map to list crates layer by layer. As a crate uses only those above it in the
+/// map, no folder then depends on a later one.
+pub(crate) fn check_folders(order: &[&str], repository: &Repository) -> Vec<Problem> {
+    let mut remaining = LAYERS.as_slice();
+    let mut problems = Vec::new();
+    for name in order.iter().filter(|name| !OUTSIDE_LAYERS.contains(name)) {
+        let folder = repository.crate_folder(name);
+        let holds_crate = |layer: &&str| folder == format!("crates/{layer}/{name}/");
+        match remaining.iter().position(holds_crate) {
+            Some(skipped) => remaining = remaining.split_at(skipped).1,
+            None => {
+                let allowed = remaining.join(", ");
+                let text = format!("by its place in ARCHITECTURE.md, belongs in one of: {allowed}");
+                problems.push(Problem::new(*name, text));
+            }
+        }
+    }
+    problems
 }
 
 fn of_client(name: &str, workspace: &Workspace) -> Vec<Problem> {
@@ -250,6 +276,18 @@ mod tests {
             of_client("meridian-files", &crates),
             [Problem::new("meridian-files", problem)]
         );
+    }
+
+    #[test]
+    fn a_crate_in_an_earlier_folder_than_its_predecessor_or_in_none_is_refused() {
+        let repository = Repository::of(&[
+            ("crates/core/a/Cargo.toml", ""),
+            ("crates/server/b/Cargo.toml", ""),
+            ("crates/c/Cargo.toml", ""),
+        ]);
+        assert_eq!(check_folders(&["a", "b", "meridian"], &repository), []);
+        assert_eq!(check_folders(&["b", "a"], &repository).len(), 1);
+        assert_eq!(check_folders(&["a", "c"], &repository).len(), 1);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use crate::{problem::Problem, repository::Repository};
 
 const TABLE: &str = "docs/spec/operations.md";
-const OPERATIONS: &str = "crates/kms-types/src/operation.rs";
+const OPERATIONS: &str = "crates/core/kms-types/src/operation.rs";
 
 /// Operations without a row, and rows without an operation.
 pub(crate) fn check(repository: &Repository) -> Vec<Problem> {

@@ -54,7 +54,7 @@ fn workspace_entries(repository: &Repository) -> BTreeSet<&str> {
 
 /// Strings count, because of attributes such as `#[serde(with = "serde_bytes")]`.
 fn words_of(repository: &Repository, name: &str) -> BTreeSet<String> {
-    let mut folders = vec![format!("crates/{name}/"), format!("{name}/")];
+    let mut folders = vec![repository.crate_folder(name)];
     // A test of that crate includes the fuzz targets.
     folders.extend((name == "kms-node").then(|| "tests/fuzz/src/".into()));
     let files = folders.iter().flat_map(|it| repository.under(it, ".rs"));
@@ -79,6 +79,7 @@ mod tests {
                 "Cargo.toml",
                 "\n[workspace.dependencies]\nhex = 1\nold = 1\n[lints]\nx = 1",
             ),
+            ("crates/a/Cargo.toml", ""),
             (
                 "crates/a/src/lib.rs",
                 "// hex\nuse {kms_os::say, md5::Md5};",

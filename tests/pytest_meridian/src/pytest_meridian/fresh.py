@@ -18,7 +18,7 @@ SERVICES = ("kms", "iam", "sts", "cloudtrail")
 SECRET = "test"
 # An account id, or a key that IAM or STS has issued. Everything else is a placeholder such as "testing". These are
 # replaced here, and not by the gateway, because each test may have another account. Both rules are tested against
-# crates/meridian-services/src/placeholders/cases.txt.
+# crates/lab/meridian-services/src/placeholders/cases.txt.
 KNOWN_KEY = re.compile(r"\d{12}|A[KS]IA\w+(?<!EXAMPLE)")
 OTHER_CREDENTIALS = ("AWS_PROFILE", "AWS_DEFAULT_PROFILE", "AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN")
 

@@ -1,0 +1,167 @@
+//! The HTTP control API of a local cluster, as `proto/control-api.yaml` describes it.
+//!
+//! The supervisor serves it, so no node has it. Each request runs one `meridian` command and
+//! returns that command's JSON.
+
+mod access;
+mod routes;
+
+use bytes::Bytes;
+use http::{HeaderValue, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use kms_admin::confirm::ASSUME_YES;
+use kms_os::slots::{Slot, Slots};
+use meridian_runner::own_program;
+use serde_json::json;
+use std::{convert::Infallible, net::SocketAddr, process::Stdio, sync::Arc, time::Duration};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    process::Command,
+    task::JoinSet,
+    time::timeout,
+};
+use tokio_util::task::AbortOnDropHandle;
+
+pub use access::{Access, TOKEN_VARIABLE};
+
+use crate::{
+    error::{Error, io_error},
+    layout::DataDir,
+    ports,
+};
+
+const OPENAPI: &str = include_str!("../../../../proto/control-api.yaml");
+const MAX_CONNECTIONS: usize = 64;
+const MAX_BODY_BYTES: usize = 64 << 10;
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A response that is not a success.
+#[derive(Debug)]
+struct Rejection(StatusCode, String);
+
+struct Api {
+    dir: DataDir,
+    access: Access,
+}
+
+/// Serves the API until the handle is dropped, and records its address and token in `dir`.
+pub fn start(dir: &DataDir, address: SocketAddr) -> Result<AbortOnDropHandle<()>, Error> {
+    let failed = |error| ports::cannot_listen(address, "the control API", &error);
+    let listener = ports::listen(address).map_err(failed)?;
+    let access = Access::issue(dir, listener.local_addr().map_err(failed)?)?;
+    let api = Arc::new(Api {
+        dir: dir.clone(),
+        access,
+    });
+    Ok(AbortOnDropHandle::new(tokio::spawn(api.accept(listener))))
+}
+
+impl Api {
+    async fn accept(self: Arc<Self>, listener: TcpListener) {
+        let slots = Slots::new(MAX_CONNECTIONS);
+        let mut connections = JoinSet::new();
+        loop {
+            let (stream, _, slot) = slots.accept(&listener).await;
+            connections.spawn(self.clone().serve(stream, slot));
+            while connections.try_join_next().is_some() {}
+        }
+    }
+
+    async fn serve(self: Arc<Self>, stream: TcpStream, slot: Slot) {
+        let service = service_fn(|request| async {
+            let response = self.handle(request, &slot).await;
+            Ok::<_, Infallible>(response.unwrap_or_else(Rejection::into_response))
+        });
+        let mut server = http1::Builder::new();
+        // A connection that has shown the token keeps its slot, so it must not stay open idle.
+        server
+            .timer(TokioTimer::new())
+            .header_read_timeout(READ_TIMEOUT)
+            .keep_alive(false);
+        tokio::select! {
+            _ = server.serve_connection(TokioIo::new(stream), service) => {}
+            () = slot.closed() => {}
+        }
+    }
+
+    async fn handle(
+        &self,
+        request: Request<Incoming>,
+        slot: &Slot,
+    ) -> Result<Response<Full<Bytes>>, Rejection> {
+        let (head, body) = request.into_parts();
+        // Read first: closing a connection with unread data can discard the response.
+        let body = timeout(READ_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
+        self.access.check(&head.headers)?;
+        slot.verified();
+        let Ok(Ok(body)) = body else {
+            let message = format!("the body is incomplete or longer than {MAX_BODY_BYTES} bytes");
+            return Err(Rejection(StatusCode::PAYLOAD_TOO_LARGE, message));
+        };
+        if head.method == http::Method::GET && head.uri.path() == "/v1/openapi.yaml" {
+            return Ok(respond(StatusCode::OK, "application/yaml", OPENAPI.into()));
+        }
+        let words = routes::command(&head.method, &head.uri, &body.to_bytes(), &self.dir.name())?;
+        let output = self.run(&words).await;
+        let output = output
+            .map_err(|error| Rejection(StatusCode::INTERNAL_SERVER_ERROR, error.explain()))?;
+        let errors = String::from_utf8_lossy(&output.stderr);
+        // The rest of a usage error is about the command line.
+        let message = errors.split("\n\n").next().unwrap_or_default().trim();
+        let message = message
+            .trim_start_matches("meridian: ")
+            .trim_start_matches("error: ");
+        match output.status.code() {
+            Some(0) => Ok(respond(
+                StatusCode::OK,
+                "application/json",
+                output.stdout.into(),
+            )),
+            Some(2) => Err(Rejection(StatusCode::BAD_REQUEST, message.to_owned())),
+            Some(_) => Err(Rejection(StatusCode::CONFLICT, message.to_owned())),
+            None => Err(Rejection(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                output.status.to_string(),
+            )),
+        }
+    }
+
+    /// The command runs to its end even if the client hangs up.
+    async fn run(&self, words: &[String]) -> Result<std::process::Output, Error> {
+        let program = own_program()?;
+        let mut command = Command::new(&program);
+        command
+            .args(words)
+            .env("MERIDIAN_DATA_DIR", self.dir.root())
+            .env_remove("MERIDIAN_OPERATOR")
+            .env_remove(ASSUME_YES)
+            .stdin(Stdio::null());
+        command.output().await.map_err(io_error("run", &program))
+    }
+}
+
+impl Rejection {
+    fn into_response(self) -> Response<Full<Bytes>> {
+        let body = json!({ "error": self.1 }).to_string();
+        let mut response = respond(self.0, "application/json", body.into());
+        if self.0 == StatusCode::UNAUTHORIZED {
+            let scheme = HeaderValue::from_static("Bearer");
+            response
+                .headers_mut()
+                .insert(header::WWW_AUTHENTICATE, scheme);
+        }
+        response
+    }
+}
+
+fn respond(status: StatusCode, content_type: &'static str, body: Bytes) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::new(body));
+    *response.status_mut() = status;
+    let content_type = HeaderValue::from_static(content_type);
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, content_type);
+    response
+}
