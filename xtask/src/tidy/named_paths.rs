@@ -99,7 +99,10 @@ mod tests {
     use super::*;
 
     fn problems(path: &str, text: &str) -> Vec<String> {
-        let files = [("crates/core/kms-state/src/apply/keys.rs", ""), (path, text)];
+        let files = [
+            ("crates/core/kms-state/src/apply/keys.rs", ""),
+            (path, text),
+        ];
         let found = check(&Repository::of(&files));
         found.iter().map(ToString::to_string).collect()
     }

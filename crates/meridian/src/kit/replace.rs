@@ -11,6 +11,7 @@ use kms_admin::{
     deployment::DeploymentView,
     is_retired,
 };
+use kms_failover::risk::secrets::SecretKind;
 use kms_os::{
     error::io_error,
     file::{read_to_string, replace_private, write_private},
@@ -24,7 +25,6 @@ use kms_recovery::{
     directories::{self, node_name},
     kit::{Kit, public},
 };
-use kms_risk::secrets::SecretKind;
 use kms_state::SignedOrder;
 use serde_json::json;
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};

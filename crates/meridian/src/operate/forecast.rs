@@ -9,11 +9,11 @@ use futures::future::join_all;
 use kms_admin::{
     AdminClient, AdminError, OperatorError, access::Access, admin_messages::FailoverFactsRequest,
 };
-use kms_os::{error::explain, say, say_err, span::Span, table::escape_text};
-use kms_risk::{
+use kms_failover::risk::{
     facts::{DeploymentFacts, KEYS_PER_PAGE, RegionFacts},
     forecast::{Forecast, if_lost},
 };
+use kms_os::{error::explain, say, say_err, span::Span, table::escape_text};
 use kms_types::Region;
 use meridian_drift::RegionEndpoints;
 use serde_json::json;

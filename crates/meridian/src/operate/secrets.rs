@@ -7,8 +7,8 @@ use kms_admin::{
     access::Access,
     admin_messages::{ExposuresRequest, NodeStatus},
 };
+use kms_failover::risk::secrets::{INVENTORY, SecretEntry, SecretKind, StolenFile, is_named};
 use kms_os::{say, say_err, table::escape_text};
-use kms_risk::secrets::{INVENTORY, SecretEntry, SecretKind, StolenFile, is_named};
 use kms_state::{Level, RegionRole};
 use kms_types::Region;
 use serde_json::{Value, json};

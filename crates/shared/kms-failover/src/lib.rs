@@ -25,6 +25,7 @@ pub mod json;
 pub mod judge;
 pub mod mend;
 pub mod record;
+pub mod risk;
 pub mod service_name;
 pub mod tested;
 pub mod traffic;

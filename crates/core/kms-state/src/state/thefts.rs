@@ -1,5 +1,5 @@
 //! Reported thefts (rule 17), and the facts that this Region notes about each because its state
-//! would not show them later. `kms-risk` derives the exposed secrets from both.
+//! would not show them later. `kms-failover` derives the exposed secrets from both.
 
 use kms_types::{KeyId, Region};
 

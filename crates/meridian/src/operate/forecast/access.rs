@@ -4,7 +4,7 @@ use futures::StreamExt;
 use kms_admin::access::Access;
 use kms_client::{AwsEnvironment, sweep::visit};
 use kms_failover::Cause;
-use kms_risk::{
+use kms_failover::risk::{
     facts::{DeploymentFacts, KeyCondition},
     forecast::{Forecast, Risk},
 };

@@ -2,13 +2,13 @@
 
 use futures::future::join_all;
 use kms_admin::{AdminClient, access_model};
+use kms_failover::risk::{callers::CallerCheck, facts::DeploymentFacts};
 use kms_failover::{
     callers::{self, Sessions},
     deployment::Deployment,
     grouping::Request,
 };
 use kms_os::span::Span;
-use kms_risk::{callers::CallerCheck, facts::DeploymentFacts};
 use kms_types::{Region, Timestamp};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};

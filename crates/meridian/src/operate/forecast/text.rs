@@ -1,5 +1,9 @@
 //! A forecast as the operator reads it.
 
+use kms_failover::risk::{
+    callers::{CallerCheck, some_of},
+    forecast::{Finding, Forecast, Risk},
+};
 use kms_failover::{
     Cause,
     callers::RequestCounts,
@@ -7,10 +11,6 @@ use kms_failover::{
     words::{counted, number},
 };
 use kms_os::{span::Span, table::escape_text};
-use kms_risk::{
-    callers::{CallerCheck, some_of},
-    forecast::{Finding, Forecast, Risk},
-};
 use kms_types::Region;
 use meridian_local::region_notes::MAX_DETAILED_REGIONS;
 

@@ -9,8 +9,8 @@ use kms_admin::{
     deployment::DeploymentView,
     operator::PromotedKey,
 };
+use kms_failover::risk::identity::IdentityOutlook;
 use kms_os::{say, say_err};
-use kms_risk::identity::IdentityOutlook;
 use kms_types::{KeyId, Region};
 use serde_json::json;
 use std::collections::BTreeMap;

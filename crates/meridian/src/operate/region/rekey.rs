@@ -13,8 +13,8 @@ use kms_admin::{
     admin_messages::{self as messages, cost_request::Command},
     confirm::ConfirmArgs,
 };
+use kms_failover::risk::secrets::SecretKind;
 use kms_os::say;
-use kms_risk::secrets::SecretKind;
 use kms_rootkey::FileProvider;
 use kms_types::Region;
 use meridian_local::layout::DataDir;

@@ -9,9 +9,9 @@ use kms_admin::{
     deployment::DeploymentView,
 };
 use kms_crypto::VerifyingKey;
+use kms_failover::risk::secrets::SecretKind;
 use kms_recovery::kit::public;
 use kms_region::OrderedAction;
-use kms_risk::secrets::SecretKind;
 use kms_state::{
     DeploymentFact, Directory, Level, RegionKeyNames, RegionRole, RobbedRegion, StolenItem,
     TheftAcknowledgement, TheftId, TheftReport, Voter,

@@ -1,8 +1,8 @@
 //! Takes orders about the deployment from an operator, and reports what the node knows (rule 17).
 
 use kms_admin::{AdminError, admin_messages as pb};
+use kms_failover::risk::secrets::StolenFile;
 use kms_region::{Order, OrderError, deployment_orders};
-use kms_risk::secrets::StolenFile;
 use kms_state::{Command, DeploymentFact, Level, SignedOrder, State, encode};
 use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};

@@ -4,7 +4,7 @@
 use kms_admin::{AdminError, admin_messages as pb};
 use kms_crypto::{DomainKey, RecipientId};
 use kms_engine::{entropy::OsEntropy, keyring::RegionKeyRing};
-use kms_risk::exposure::has_old_material;
+use kms_failover::risk::exposure::has_old_material;
 use kms_rootkey::{Opener, WrittenShare};
 use kms_state::{Command, Key, State};
 use kms_types::{Entropy, KeyArn, KeyOrigin, KeySpec, Region, Timestamp};

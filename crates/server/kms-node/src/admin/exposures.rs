@@ -1,7 +1,7 @@
 //! Lists the exposed secrets that have not been replaced, and records a theft as notices.
 
 use kms_admin::{AdminError, admin_messages as pb};
-use kms_risk::{
+use kms_failover::risk::{
     exposure::{Exposure, exposures},
     secrets::{SecretEntry, SecretKind, is_named},
 };

@@ -1,16 +1,16 @@
 //! Recognizes whether a secret is still the one that was stolen.
 //!
 //! Below feature level 8, a theft leaves a notice for each secret, and those stay in force at every
-//! level. `kms-risk` judges the thefts that were reported by an order.
+//! level. `kms-failover` judges the thefts that were reported by an order.
 
 use kms_admin::OperatorOrders;
 use kms_crypto::sigv4::{SigningSecret, beginning};
-use kms_ops::iam;
-use kms_region::OrderAuthority;
-use kms_risk::{
+use kms_failover::risk::{
     exposure::{Distrust, NodeSecrets, exposes_material},
     secrets::{SecretEntry, SecretKind},
 };
+use kms_ops::iam;
+use kms_region::OrderAuthority;
 use kms_state::{Command, DeploymentFact, Notice, SignedOrder, State};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -1,7 +1,7 @@
 //! The forecast of this Region's loss, for its leader's metrics.
 
 use kms_engine::region_driver::PeerStatus;
-use kms_risk::{
+use kms_failover::risk::{
     facts::{DeploymentFacts, RegionFacts},
     forecast::{Risk, if_lost},
 };

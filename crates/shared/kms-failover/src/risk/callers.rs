@@ -1,6 +1,6 @@
 //! Adds the replay of a Region's recent requests to its forecast.
 
-use kms_failover::{
+use crate::{
     callers::{CallerFailure, CallerFix, CallerForecast, IssuerGap, RequestCounts},
     words::{counted, short_caller},
 };
@@ -8,7 +8,7 @@ use kms_types::Region;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::forecast::{Finding, Forecast, Risk};
+use crate::risk::forecast::{Finding, Forecast, Risk};
 
 /// The JSON of a finding has them all.
 const MAX_NAMED_CALLERS: usize = 3;

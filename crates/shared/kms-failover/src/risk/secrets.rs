@@ -245,7 +245,7 @@ mod tests {
         });
         let table = format!("|---|\n{}\n", rows.concat());
         assert!(
-            include_str!("../../../../SECURITY.md").contains(&table),
+            include_str!("../../../../../SECURITY.md").contains(&table),
             "{table}"
         );
     }

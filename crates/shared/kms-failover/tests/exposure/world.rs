@@ -2,7 +2,7 @@
 //! test passes them on.
 
 use kms_crypto::{Commitment, RecipientId, VerifyingKey, WrappedDomainKey, WrappedMaterial};
-use kms_risk::exposure::{Distrust, NodeSecrets, exposures};
+use kms_failover::risk::exposure::{Distrust, NodeSecrets, exposures};
 use kms_state::*;
 use kms_types::*;
 use std::collections::{BTreeMap, BTreeSet};

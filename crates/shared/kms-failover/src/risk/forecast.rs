@@ -1,11 +1,11 @@
 //! Predicts what fails if one Region is lost and the operator follows the manual.
 
-use kms_failover::{Cause, callers::CallerFailure};
+use crate::{Cause, callers::CallerFailure};
 use kms_types::{KeyId, Region};
 use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
+use crate::risk::{
     callers::CallerCheck,
     facts::{DeploymentFacts, KeyCondition, KeyFacts, RecordSummary, RegionFacts},
 };

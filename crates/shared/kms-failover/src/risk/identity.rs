@@ -2,7 +2,7 @@
 
 use kms_types::Region;
 
-use crate::facts::DeploymentFacts;
+use crate::risk::facts::DeploymentFacts;
 
 /// The state of the identity home after the loss of a Region.
 #[derive(Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl IdentityOutlook {
 #[cfg(test)]
 mod tests {
     use super::{IdentityOutlook::*, *};
-    use crate::facts::RecordSummary;
+    use crate::risk::facts::RecordSummary;
     use kms_types::{Epoch, RecordVersion};
 
     #[test]

@@ -1,4 +1,4 @@
-//! What the loss of a Region or the theft of a file would cost. Nothing here does I/O.
+//! What the loss of a Region or the theft of a file would cost.
 
 pub mod callers;
 pub mod exposure;

@@ -8,7 +8,7 @@ use kms_state::{
 use kms_types::{AccountId, Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::secrets::{SecretEntry, SecretKind, StolenFile, is_named};
+use crate::risk::secrets::{SecretEntry, SecretKind, StolenFile, is_named};
 
 /// Bounds the size of a response. Further keys appear as these are rotated or acknowledged.
 const MAX_LISTED_KEYS: usize = 1_000;
