@@ -38,7 +38,6 @@ macro_rules! api_enum {
 
 api_enum! {
     /// `KeySpec` [KMS:CreateKey].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     KeySpec {
         Rsa2048 = "RSA_2048",
         Rsa3072 = "RSA_3072",
@@ -64,7 +63,6 @@ api_enum! {
 }
 api_enum! {
     /// `KeyUsageType`.
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     KeyUsage {
         SignVerify = "SIGN_VERIFY",
         EncryptDecrypt = "ENCRYPT_DECRYPT",
@@ -75,7 +73,6 @@ api_enum! {
 }
 api_enum! {
     /// `OriginType`.
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     KeyOrigin {
         AwsKms = "AWS_KMS",
         External = "EXTERNAL",
@@ -85,12 +82,10 @@ api_enum! {
 }
 api_enum! {
     /// `CustomKeyStoreType`.
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     CustomKeyStoreType { AwsCloudHsm = "AWS_CLOUDHSM", ExternalKeyStore = "EXTERNAL_KEY_STORE" }
 }
 api_enum! {
     /// `ConnectionStateType` of a custom key store.
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     ConnectionState {
         Connected = "CONNECTED",
         Connecting = "CONNECTING",
@@ -101,7 +96,6 @@ api_enum! {
 }
 api_enum! {
     /// `ConnectionErrorCodeType`, without the two that are about subnets of AWS.
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     ConnectionErrorCode {
         InvalidCredentials = "INVALID_CREDENTIALS",
         ClusterNotFound = "CLUSTER_NOT_FOUND",
@@ -123,7 +117,6 @@ api_enum! {
 }
 api_enum! {
     /// `XksProxyConnectivityType`.
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     XksProxyConnectivity {
         PublicEndpoint = "PUBLIC_ENDPOINT",
         VpcEndpointService = "VPC_ENDPOINT_SERVICE",
@@ -140,7 +133,6 @@ impl KeyOrigin {
 api_enum! {
     /// `KeyLastUsageTrackingOperation`: the operations that count as use of a key
     /// [KMS:GetKeyLastUsage].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     UsageOperation {
         Decrypt = "Decrypt",
         DeriveSharedSecret = "DeriveSharedSecret",
@@ -168,12 +160,10 @@ impl UsageOperation {
 
 api_enum! {
     /// `KeyManagerType`.
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     CustomerKeyManager { Aws = "AWS", Customer = "CUSTOMER" }
 }
 api_enum! {
     /// `KeyState`, as DescribeKey shows it.
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     KeyState {
         Creating = "Creating",
         Enabled = "Enabled",
@@ -187,17 +177,14 @@ api_enum! {
 }
 api_enum! {
     /// `MultiRegionKeyType`.
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     MultiRegionKeyType { Primary = "PRIMARY", Replica = "REPLICA" }
 }
 api_enum! {
     /// `RotationType`.
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     RotationType { Automatic = "AUTOMATIC", OnDemand = "ON_DEMAND" }
 }
 api_enum! {
     /// `EncryptionAlgorithmSpec`.
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     EncryptionAlgorithm {
         SymmetricDefault = "SYMMETRIC_DEFAULT",
         RsaesOaepSha1 = "RSAES_OAEP_SHA_1",
@@ -207,7 +194,6 @@ api_enum! {
 }
 api_enum! {
     /// `SigningAlgorithmSpec` [KMS:Sign].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     SigningAlgorithm {
         RsassaPssSha256 = "RSASSA_PSS_SHA_256",
         RsassaPssSha384 = "RSASSA_PSS_SHA_384",
@@ -226,12 +212,10 @@ api_enum! {
 }
 api_enum! {
     /// `MessageType` [KMS:Sign].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     MessageType { Raw = "RAW", Digest = "DIGEST", ExternalMu = "EXTERNAL_MU", PreHash = "PRE_HASH" }
 }
 api_enum! {
     /// `MacAlgorithmSpec` [KMS:GenerateMac].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     MacAlgorithm {
         HmacSha224 = "HMAC_SHA_224",
         HmacSha256 = "HMAC_SHA_256",
@@ -241,17 +225,14 @@ api_enum! {
 }
 api_enum! {
     /// `KeyAgreementAlgorithmSpec` [KMS:DeriveSharedSecret].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     KeyAgreementAlgorithm { Ecdh = "ECDH" }
 }
 api_enum! {
     /// `EncapsulationAlgorithmSpec` [KMS:Encapsulate].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     EncapsulationAlgorithm { MlKem = "ML_KEM" }
 }
 api_enum! {
     /// `DataKeyPairSpec` [KMS:GenerateDataKeyPair].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     DataKeyPairSpec {
         Rsa2048 = "RSA_2048",
         Rsa3072 = "RSA_3072",
@@ -273,7 +254,6 @@ api_enum! {
 api_enum! {
     /// `AlgorithmSpec`, the WrappingAlgorithm of GetParametersForImport
     /// [KMS:GetParametersForImport].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     WrappingAlgorithm {
         RsaesPkcs1V15 = "RSAES_PKCS1_V1_5",
         RsaesOaepSha1 = "RSAES_OAEP_SHA_1",
@@ -285,7 +265,6 @@ api_enum! {
 }
 api_enum! {
     /// `WrappingKeySpec` [KMS:GetParametersForImport].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     WrappingKeySpec {
         Rsa2048 = "RSA_2048",
         Rsa3072 = "RSA_3072",
@@ -295,27 +274,22 @@ api_enum! {
 }
 api_enum! {
     /// `KeyEncryptionMechanism` of a Recipient [KMS:Decrypt].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     KeyEncryptionMechanism { RsaesOaepSha256 = "RSAES_OAEP_SHA_256" }
 }
 api_enum! {
     /// `DataKeySpec` [KMS:GenerateDataKey].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     DataKeySpec { Aes256 = "AES_256", Aes128 = "AES_128" }
 }
 api_enum! {
     /// `DryRunModifierType` [KMS:Decrypt].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     DryRunModifier { IgnoreCiphertext = "IGNORE_CIPHERTEXT" }
 }
 api_enum! {
     /// `IncludeKeyMaterial` [KMS:ListKeyRotations].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     IncludeKeyMaterial { AllKeyMaterial = "ALL_KEY_MATERIAL", RotationsOnly = "ROTATIONS_ONLY" }
 }
 api_enum! {
     /// `KeyMaterialState` [KMS:ListKeyRotations].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     KeyMaterialState {
         NonCurrent = "NON_CURRENT",
         Current = "CURRENT",
@@ -325,7 +299,6 @@ api_enum! {
 }
 api_enum! {
     /// `ImportType` [KMS:ImportKeyMaterial].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     ImportType {
         NewKeyMaterial = "NEW_KEY_MATERIAL",
         ExistingKeyMaterial = "EXISTING_KEY_MATERIAL",
@@ -333,7 +306,6 @@ api_enum! {
 }
 api_enum! {
     /// `ExpirationModelType` [KMS:ImportKeyMaterial].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     ExpirationModel {
         KeyMaterialExpires = "KEY_MATERIAL_EXPIRES",
         KeyMaterialDoesNotExpire = "KEY_MATERIAL_DOES_NOT_EXPIRE",
@@ -341,18 +313,15 @@ api_enum! {
 }
 api_enum! {
     /// `ImportState` [KMS:ListKeyRotations].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     ImportState { Imported = "IMPORTED", PendingImport = "PENDING_IMPORT" }
 }
 api_enum! {
     /// `ResourceOwner` [KMS:ListKeys].
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     ResourceOwner { Own = "SELF", OtherAccountsViaRam = "OTHER_ACCOUNTS_VIA_RAM" }
 }
 api_enum! {
     /// `GrantOperation` [KMS:CreateGrant]: the permissions that a grant can give, named as in
     /// policies without `kms:`.
-    #[allow(missing_docs, reason = "each variant is AWS's own name")]
     GrantOperation {
         Decrypt = "Decrypt",
         Encrypt = "Encrypt",

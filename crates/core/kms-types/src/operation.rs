@@ -95,7 +95,6 @@ macro_rules! for_each_operation { ($callback:ident) => { $callback! {
 macro_rules! operations {
     ($($operation:ident $file:ident ($accounts:ident, $states:ident, $audit:ident, $rate:tt);)+) => {
         /// An operation of the KMS API.
-        #[allow(missing_docs, reason = "each variant is AWS's own name")]
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Operation { $($operation),+ }
 

@@ -14,7 +14,6 @@ const ABSENT: [&str; 2] = ["NoSuchEntity", "ValidationError"];
 
 /// A failed request.
 #[derive(Debug, Clone, thiserror::Error)]
-#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum Error {
     /// An error of the service's own API.
     #[error("{message}")]

@@ -9,7 +9,6 @@ use std::{
 
 /// Why a command of `meridian twin` did not end well.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "each variant has its message")]
 pub enum Error {
     #[error("cannot access `{}`", path.display())]
     File { path: PathBuf, source: io::Error },

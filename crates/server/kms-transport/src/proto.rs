@@ -4,7 +4,6 @@ macro_rules! generated {
     ($(#[$doc:meta])* $vis:vis $name:ident, $file:literal) => {
         $(#[$doc])*
         #[allow(
-            missing_docs,
             unreachable_pub,
             clippy::all,
             clippy::allow_attributes_without_reason,

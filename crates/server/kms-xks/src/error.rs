@@ -17,7 +17,6 @@ macro_rules! error_names {
     ($($name:ident $status:ident $fault:ident;)+) => {
         /// `errorName`, without `Exception`.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        #[allow(missing_docs, reason = "each variant is the specification's own name")]
         pub enum ErrorName { $($name),+ }
 
         impl ErrorName {

@@ -24,7 +24,6 @@ const MOST_AAD_BYTES: usize = 8192;
 
 /// The calls of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "each variant is the specification's own name")]
 pub enum Api {
     GetHealthStatus,
     GetKeyMetadata,

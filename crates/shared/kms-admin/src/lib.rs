@@ -21,7 +21,6 @@ mod tls;
 
 /// The messages, client and server generated from `proto/kms/admin/v1`.
 #[allow(
-    missing_docs,
     unreachable_pub,
     clippy::all,
     clippy::allow_attributes_without_reason,

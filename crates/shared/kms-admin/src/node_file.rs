@@ -15,7 +15,6 @@ use std::{
 
 /// The configuration file of a node.
 #[derive(Debug, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
 pub struct NodeFile {
     pub deployment: String,
     pub region: String,
@@ -49,7 +48,6 @@ pub struct NodeFile {
 
 /// What only a local cluster may do.
 #[derive(Debug, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
 pub struct Local {
     pub virtual_clock: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,7 +61,6 @@ pub struct Local {
 
 /// The ports.
 #[derive(Debug, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
 pub struct Listen {
     pub api: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -73,7 +70,6 @@ pub struct Listen {
 
 /// The node's certificate.
 #[derive(Debug, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
 pub struct Tls {
     pub ca: PathBuf,
     pub cert: PathBuf,
@@ -84,7 +80,6 @@ pub struct Tls {
 
 /// The certificate that clients see.
 #[derive(Debug, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
 pub struct ApiTls {
     pub cert: PathBuf,
     pub key: PathBuf,
@@ -93,14 +88,12 @@ pub struct ApiTls {
 
 /// Where the root key is.
 #[derive(Debug, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
 pub struct RootKey {
     pub file: PathBuf,
 }
 
 /// One node of the Region.
 #[derive(Debug, Clone, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
 pub struct Member {
     pub id: NodeId,
     pub cluster: String,
@@ -109,7 +102,6 @@ pub struct Member {
 
 /// One voting Region.
 #[derive(Debug, Clone, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
 pub struct Voter {
     pub name: String,
     pub role: Role,
@@ -120,7 +112,6 @@ pub struct Voter {
 
 /// The root credential of an account.
 #[derive(Clone, Serialize)]
-#[expect(missing_docs, reason = "deploy/meridian.toml explains every option")]
 pub struct Credential {
     pub access_key_id: String,
     #[serde(skip_serializing_if = "Option::is_none")]

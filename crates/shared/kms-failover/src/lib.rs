@@ -10,11 +10,6 @@
 //! The twin uses the judge directly, `status --if-lost` through [`callers`], and drills and
 //! `meridian test` through [`explain`].
 
-#![expect(
-    missing_docs,
-    reason = "the model's fields and accessors are named after AWS's API"
-)]
-
 pub mod account;
 pub mod callers;
 pub mod deployment;

@@ -2,7 +2,6 @@ use kms_types::Timestamp;
 
 /// Why a request is not authenticated. `kms-http` gives each its AWS code and wire text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the fields are named by the messages")]
 pub enum SignatureError {
     #[error("no authorization header and no presigned query")]
     MissingToken,

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 /// The errors of `kit`, `recover`, `key rescue` and `node prepare`.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "each message explains its variant")]
 pub enum RecoveryError {
     #[error(transparent)]
     Operator(#[from] kms_admin::OperatorError),

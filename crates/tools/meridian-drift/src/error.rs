@@ -3,7 +3,6 @@ use kms_client::{CallError, ClientError};
 
 /// Why a comparison or a synchronization did not succeed.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "each message describes its variant")]
 pub enum Error {
     #[error("no Region is configured; pass --from REGION or set AWS_REGION")]
     NoRegion,

@@ -19,7 +19,6 @@ pub struct ReplicaComparer(KmsApi);
 
 /// Something that a key has in one Region, and lacks in another.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(missing_docs, reason = "each variant names what is missing")]
 pub enum AccessGap {
     Alias(String),
     AliasTarget(String),

@@ -8,7 +8,6 @@ use std::{
 
 /// A migration that was not done. Its input is unchanged, and there is no partial result.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "the messages describe variants and fields")]
 pub enum Error {
     #[error(
         "`{}` holds data of release 843016f, which this release reads only after a migration. \

@@ -4,7 +4,6 @@ use std::{io, path::PathBuf};
 
 /// Why the watcher cannot start or continue.
 #[derive(Debug, thiserror::Error)]
-#[expect(missing_docs, reason = "each message describes its variant")]
 pub enum Error {
     #[error("{}:{line}:{column}: {message}", path.display())]
     InvalidRules {

@@ -35,7 +35,6 @@ pub struct Lookup {
 
 /// `AttributeKey`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "each variant is AWS's own name")]
 pub enum LookupAttribute {
     EventId,
     EventName,

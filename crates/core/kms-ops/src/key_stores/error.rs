@@ -52,7 +52,6 @@ pub enum KeyStoreError {
 /// Why a store has not done what it was asked. Callers read these texts; what the store itself has
 /// said is for the node's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant has its sentence")]
 pub enum StoreFault {
     #[error("the node configuration has no matching [[hsm_cluster]] for this account")]
     ClusterNotFound,

@@ -184,7 +184,7 @@ macro_rules! tables {
 
         /// Names each table, for code outside this crate that must consider all of them.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        #[expect(non_camel_case_types, missing_docs, reason = "these are the tables' names")]
+        #[expect(non_camel_case_types, reason = "these are the tables' names")]
         pub enum StateTable { $($table,)+ }
 
         impl StateTable {

@@ -69,7 +69,6 @@ pub struct KeyFacts {
 
 /// Whether a copy decrypts, ordered by the work that it takes to make it do so.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the variants are named after key states")]
 pub enum KeyCondition {
     Usable,
     Creating,

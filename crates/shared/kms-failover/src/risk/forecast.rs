@@ -77,7 +77,6 @@ impl Finding {
 
 /// The kinds of finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "docs/operate/failover.md explains each")]
 pub enum Risk {
     NoMajority,
     IamCannotMove,

@@ -17,7 +17,6 @@ pub enum StolenFile {
 
 /// The kinds of secret, in the order in which they should be replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "the inventory describes each")]
 pub enum SecretKind {
     Authority,
     Operator,

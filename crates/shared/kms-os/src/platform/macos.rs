@@ -1,7 +1,5 @@
 //! The macOS implementation.
 
-#![allow(missing_docs, reason = "the Linux module documents these functions")]
-
 use rustix::{
     process::Pid,
     time::{ClockId, clock_gettime},
