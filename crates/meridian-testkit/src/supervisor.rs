@@ -4,6 +4,7 @@
 //! it, the supervisor kills its nodes, deletes their data and goes: no orphan is left by a panic,
 //! an abort, or a SIGKILL.
 
+use parking_lot::Mutex;
 use serde::Deserialize;
 use std::{
     collections::VecDeque,
@@ -12,7 +13,7 @@ use std::{
     io::{BufRead, BufReader, Read},
     path::{Path, PathBuf},
     process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, Stdio},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     thread::JoinHandle,
     time::{Duration, Instant},
 };
@@ -162,7 +163,7 @@ impl Errors {
     /// Everything, after the process has ended.
     fn all(&mut self) -> String {
         let _ = self.reader.take().map(JoinHandle::join);
-        let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let lines = self.lines.lock();
         lines
             .iter()
             .map(String::as_str)
@@ -173,7 +174,7 @@ impl Errors {
 
 fn keep_last(stderr: impl Read, lines: &Mutex<VecDeque<String>>) {
     for line in BufReader::new(stderr).lines().map_while(Result::ok) {
-        let mut lines = lines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lines = lines.lock();
         if lines.len() == KEPT_LINES {
             lines.pop_front();
         }
@@ -190,7 +191,7 @@ mod tests {
         let text: String = (0..KEPT_LINES + 2).map(|n| format!("{n}\n")).collect();
         let lines = Mutex::default();
         keep_last(text.as_bytes(), &lines);
-        let lines = lines.into_inner().unwrap();
+        let lines = lines.into_inner();
         assert_eq!((lines.len(), lines[0].as_str()), (KEPT_LINES, "2"));
     }
 

@@ -5,7 +5,6 @@ use std::fmt;
 
 /// A known bug, of one of the crates that have some.
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[cfg_attr(not(feature = "seeded-bugs"), allow(reason = "there are none"))]
 pub enum Bug {
     /// Of the Region protocol.
     #[cfg(feature = "seeded-bugs")]

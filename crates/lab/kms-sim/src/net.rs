@@ -9,9 +9,10 @@ use crate::draw::Draw;
 use crate::message::{Reply, Request};
 use kms_raft::NodeHistory;
 use kms_transport::CallError;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -112,26 +113,22 @@ impl Net {
         })))
     }
 
-    fn wires(&self) -> MutexGuard<'_, Wires> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// From now on only messages of this life of the node are sent.
     pub(crate) fn joined(&self, endpoint: Endpoint) {
-        self.wires().lives.insert(endpoint.address, endpoint.life);
+        self.0.lock().lives.insert(endpoint.address, endpoint.life);
     }
 
     /// Nothing that the node still sends gets out.
     pub(crate) fn left(&self, address: Address) {
-        self.wires().lives.remove(&address);
+        self.0.lock().lives.remove(&address);
     }
 
     pub(crate) fn change_rules(&self, change: impl FnOnce(&mut Rules)) {
-        change(&mut self.wires().rules);
+        change(&mut self.0.lock().rules);
     }
 
     pub(crate) fn fates(&self) -> Fates {
-        self.wires().fates
+        self.0.lock().fates
     }
 
     /// Sends a request and waits for the answer, as a client over gRPC does.
@@ -143,7 +140,7 @@ impl Net {
         request: Request,
         limit: Duration,
     ) -> Result<Reply, CallError> {
-        let (call, answer) = self.wires().begin(from, history, to, request);
+        let (call, answer) = self.0.lock().begin(from, history, to, request);
         // A call that is given up leaves no place behind, also when its task is dropped.
         let _forget = Forget(self, call);
         match tokio::time::timeout(limit, answer).await {
@@ -155,7 +152,7 @@ impl Net {
 
     /// Answers a call.
     pub(crate) fn reply(&self, from: Endpoint, to: Address, call: u64, answer: Answer) {
-        self.wires().send(Envelope {
+        self.0.lock().send(Envelope {
             from,
             to,
             body: Body::Reply { call, answer },
@@ -164,7 +161,7 @@ impl Net {
 
     /// The next message whose time has come.
     pub(crate) fn next_due(&self) -> Option<Envelope> {
-        let mut wires = self.wires();
+        let mut wires = self.0.lock();
         let now_ms = wires.world.now_ms();
         let first = wires
             .queue
@@ -175,7 +172,7 @@ impl Net {
 
     /// Holds a message back: its receiver is paused.
     pub(crate) fn postpone(&self, envelope: Envelope, ms: u64) {
-        let mut wires = self.wires();
+        let mut wires = self.0.lock();
         let at = wires.world.now_ms() + ms;
         wires.enqueue(at, envelope);
     }
@@ -183,7 +180,7 @@ impl Net {
     /// Hands an answer to whoever waits for it; nobody does when the call was given up, or answered
     /// before.
     pub(crate) fn hand_over(&self, call: u64, answer: Answer) {
-        let waiting = self.wires().waiting.remove(&call);
+        let waiting = self.0.lock().waiting.remove(&call);
         if let Some(waiting) = waiting {
             drop(waiting.send(answer));
         }
@@ -196,12 +193,12 @@ impl Net {
         let inside = |envelope: &Envelope| {
             envelope.from.address.region == region && envelope.to.region == region
         };
-        self.wires().queue.retain(|_, envelope| !inside(envelope));
+        self.0.lock().queue.retain(|_, envelope| !inside(envelope));
     }
 
     /// True when nothing gets from one to the other.
     pub(crate) fn is_cut(&self, from: Address, to: Address) -> bool {
-        self.wires().rules.cut.contains(&(from, to))
+        self.0.lock().rules.cut.contains(&(from, to))
     }
 }
 
@@ -209,7 +206,7 @@ struct Forget<'a>(&'a Net, u64);
 
 impl Drop for Forget<'_> {
     fn drop(&mut self) {
-        self.0.wires().waiting.remove(&self.1);
+        self.0.0.lock().waiting.remove(&self.1);
     }
 }
 

@@ -3,8 +3,9 @@
 
 use crate::host::Host;
 use kms_engine::simulation::SimulatedNode;
+use parking_lot::Mutex;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// What somebody waits for.
 pub(crate) struct Running<T>(Arc<Mutex<Option<T>>>);
@@ -29,14 +30,14 @@ impl<T: Send + 'static> Running<T> {
             let work = work(node);
             async move {
                 let came = work.await;
-                *place.lock().unwrap_or_else(PoisonError::into_inner) = Some(came);
+                *place.lock() = Some(came);
             }
         });
         Self(answer)
     }
 
     pub(crate) fn poll(self) -> Progress<T> {
-        let answer = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let answer = self.0.lock().take();
         match answer {
             Some(answer) => Progress::Answered(answer),
             // The task has the other reference until it ends, or until its runtime is dropped.

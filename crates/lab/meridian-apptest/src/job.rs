@@ -19,7 +19,7 @@ use crate::{
     judge::{disclosure::SecretFinder, requests::Progress},
     keys::Keys,
     options::Options,
-    proxy::{Proxy, lock, recording::MAX_CALLS},
+    proxy::{Proxy, recording::MAX_CALLS},
     record::TestRecord,
     run::{Ending, Run},
     scenario::Scenario,
@@ -186,13 +186,13 @@ impl<'a> Job<'a> {
         let had_new_keys = std::mem::replace(&mut self.has_new_keys, true);
         let command = self.sandbox.command(command)?;
         let recording = self.proxy.begin(faulty.map(|(scenario, _)| scenario));
-        let started = lock(&recording).started;
+        let started = recording.lock().started;
         let mut process = Process::spawn(command, &self.environment, self.test.workspace)?;
         let ending = loop {
             if let Ok(status) = timeout(WATCH_INTERVAL, process.wait()).await {
                 break Ending::Exited(status?);
             }
-            let seen = lock(&recording);
+            let seen = recording.lock();
             let progress = Progress {
                 calls: &seen.calls,
                 last_activity: seen.last_activity,
@@ -211,7 +211,7 @@ impl<'a> Job<'a> {
         let output = process.finish_with_bytes().await;
         self.sandbox.after_command()?;
         self.cluster.check().await?;
-        let mut seen = lock(&recording);
+        let mut seen = recording.lock();
         let calls = std::mem::take(&mut seen.calls);
         let run = Run {
             ending,

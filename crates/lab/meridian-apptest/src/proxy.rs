@@ -25,13 +25,14 @@ use meridian_local::{
 use meridian_services::{
     Body, Destination, Front, FrontSettings, Leniency, Placeholders, check_drop_in, full,
 };
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
     io,
     net::Ipv4Addr,
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 use tokio::{net::TcpListener, task::JoinSet};
@@ -90,7 +91,7 @@ impl Proxy {
     }
 
     pub(crate) fn forward_to(&self, gateway: Endpoint) {
-        *lock(&self.shared.gateway) = Some(gateway);
+        *self.shared.gateway.lock() = Some(gateway);
     }
 
     pub(crate) fn accept_placeholders(&self, placeholders: Placeholders) {
@@ -110,20 +111,24 @@ impl Proxy {
         });
         let front = Front::open(settings, directory, link)?;
         self.tasks.spawn(front.clone().run_background());
-        *lock(&self.shared.front) = Some(front);
+        *self.shared.front.lock() = Some(front);
         Ok(())
     }
 
     /// Returns the front, under `--drop-in`.
     pub(crate) fn drop_in(&self) -> Option<Arc<Front>> {
-        lock(&self.shared.front)
+        self.shared
+            .front
+            .lock()
             .clone()
             .filter(|front| front.is_drop_in())
     }
 
     /// Counts the requests that reached the emulator without a check, by operation.
     pub(crate) fn unchecked_requests(&self) -> BTreeMap<String, u64> {
-        lock(&self.shared.front)
+        self.shared
+            .front
+            .lock()
             .as_ref()
             .map(|front| front.report().unchecked)
             .unwrap_or_default()
@@ -147,18 +152,14 @@ impl Proxy {
     /// stay in the previous one.
     pub(crate) fn begin(&mut self, scenario: Option<&Scenario>) -> Arc<Mutex<Recording>> {
         // A data key cached in an earlier run would hide the fault of this one.
-        if let Some(front) = &*lock(&self.shared.front) {
+        if let Some(front) = &*self.shared.front.lock() {
             front.clear_caches();
         }
         let recording = Arc::new(Mutex::new(Recording::new(scenario.cloned())));
-        lock(&recording).prepared = self.prepared.take();
-        *lock(&self.shared.recording) = recording.clone();
+        recording.lock().prepared = self.prepared.take();
+        *self.shared.recording.lock() = recording.clone();
         recording
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn accept(listener: TcpListener, shared: Arc<Shared>) {
@@ -185,13 +186,13 @@ impl Shared {
     async fn handle(self: Arc<Self>, request: Request<Incoming>) -> io::Result<Response<Body>> {
         let (destination, request) = Destination::of(request).await;
         let (mut head, body) = request.into_parts();
-        let recording = lock(&self.recording).clone();
+        let recording = self.recording.lock().clone();
         if head.uri.path() == COUNT_PATH {
             return Ok(Response::new(full(Bytes::from(
-                lock(&recording).calls.len().to_string(),
+                recording.lock().calls.len().to_string(),
             ))));
         }
-        let front = lock(&self.front).clone();
+        let front = self.front.lock().clone();
         if let Some(front) = front.clone().filter(|_| destination.is_for_emulator) {
             return services::handle(front, &recording, Request::from_parts(head, body)).await;
         }
@@ -229,13 +230,13 @@ impl Shared {
     }
 
     pub(crate) fn note_reset(&self) {
-        lock(&lock(&self.recording)).has_reset = true;
+        self.recording.lock().lock().has_reset = true;
     }
 
     /// Forwards a request of the front's own, which is not one of the program's.
     pub(crate) async fn forward_own(&self, request: Request<Bytes>) -> io::Result<Response<Bytes>> {
         let response = self.forward(request).await?;
-        lock(&lock(&self.recording)).has_written |= response.status().is_success();
+        self.recording.lock().lock().has_written |= response.status().is_success();
         Ok(response)
     }
 
@@ -243,14 +244,15 @@ impl Shared {
         &self,
         request: Request<Bytes>,
     ) -> io::Result<Response<Bytes>> {
-        let recording = lock(&self.recording).clone();
+        let recording = self.recording.lock().clone();
         let signer = signed_by(&request);
         let target = request
             .headers()
             .get("x-amz-target")
             .and_then(|value| value.to_str().ok());
         let operation = target.and_then(|target| target.strip_prefix("TrentService."));
-        lock(&recording)
+        recording
+            .lock()
             .regions
             .extend(signer.iter().map(|(_, region)| region.clone()));
         let Some((operation, (caller, region))) = operation.zip(signer) else {
@@ -259,11 +261,12 @@ impl Shared {
         if operation == "ReplicateKey" {
             let replica =
                 text(&parse(request.body()), "/ReplicaRegion").and_then(|name| name.parse().ok());
-            lock(&recording).regions.extend::<Option<Region>>(replica);
+            recording.lock().regions.extend::<Option<Region>>(replica);
         }
         let mut call = Call::new(region, operation, &caller, request.body());
         call.session_token = CallerId::of(caller, &request).session_token;
-        call.request = lock(&recording)
+        call.request = recording
+            .lock()
             .is_worth_keeping(&call)
             .then(|| Box::new(request.clone()));
         let (open, fault) = OpenCall::admit(&recording, call.clone(), request.headers());
@@ -300,12 +303,13 @@ impl Shared {
         request: Request<Bytes>,
     ) -> io::Result<Response<Bytes>> {
         let input = parse(request.body());
-        if let Some(page) = pages::next_page(&mut lock(recording), open.index, &input) {
+        if let Some(page) = pages::next_page(&mut recording.lock(), open.index, &input) {
             return json_response(StatusCode::OK, &page);
         }
-        lock(recording).has_written |= call.may_write();
-        let rare = lock(recording).wanted_rarity(open.index, call);
-        let prepared = lock(recording)
+        recording.lock().has_written |= call.may_write();
+        let rare = recording.lock().wanted_rarity(open.index, call);
+        let prepared = recording
+            .lock()
             .prepared
             .take_if(|it| it.fingerprint == call.fingerprint);
         let (mut response, is_rare) = match prepared {
@@ -318,7 +322,7 @@ impl Shared {
             let output = parse(response.body());
             // Noted here, because the response may yet be lost.
             open.update(|call| call.note_result(&output));
-            if let Some(page) = pages::first_page(&mut lock(recording), open.index, &input, output)
+            if let Some(page) = pages::first_page(&mut recording.lock(), open.index, &input, output)
             {
                 response = json_response(StatusCode::OK, &page)?;
             }
@@ -341,11 +345,11 @@ impl Shared {
             .iter()
             .any(|start| action.starts_with(start));
         // Other paths only verify signatures.
-        lock(recording).has_written |= request.uri().path() == "/" && !is_read;
+        recording.lock().has_written |= request.uri().path() == "/" && !is_read;
         let call =
             signed_by(&request).map(|(caller, region)| Call::new(region, action, &caller, &[]));
         let response = self.forward(request).await?;
-        lock(recording).note_activity();
+        recording.lock().note_activity();
         if let Some(call) = call.filter(|_| response.headers().contains_key(staleness::HEADER)) {
             let outcome = Outcome::Error(response.status().to_string());
             let call = Call {
@@ -359,7 +363,9 @@ impl Shared {
     }
 
     async fn forward(&self, mut request: Request<Bytes>) -> io::Result<Response<Bytes>> {
-        let gateway = lock(&self.gateway)
+        let gateway = self
+            .gateway
+            .lock()
             .clone()
             .ok_or(io::ErrorKind::NotConnected)?;
         request.headers_mut().remove(header::TRANSFER_ENCODING);

@@ -13,14 +13,15 @@ use meridian_local::{
     snapshot,
 };
 use meridian_services::{Body, Front, Peer};
+use parking_lot::Mutex;
 use std::{
     io,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
 };
 
 use crate::{
     proxy::{
-        Shared, lock,
+        Shared,
         recording::{OpenCall, Recording},
     },
     scenario::Scenario,
@@ -104,7 +105,7 @@ pub(crate) async fn handle(
         },
         None => call.run().await,
     };
-    lock(recording).note_activity();
+    recording.lock().note_activity();
     Ok(response)
 }
 
@@ -115,7 +116,7 @@ fn record_if_region_is_lost<'a>(
     uri: &str,
     headers: &http::HeaderMap,
 ) -> Option<(OpenCall<'a>, CallFault)> {
-    let region = match &lock(recording).scenario {
+    let region = match &recording.lock().scenario {
         Some(Scenario::RegionDown(it) | Scenario::RegionSilent(it)) if it == request.region() => {
             it.clone()
         }

@@ -3,10 +3,11 @@
 
 use kms_client::CallFailure;
 use kms_types::Region;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -40,10 +41,7 @@ pub struct Keys(Arc<Mutex<Vec<DrillKey>>>);
 impl Keys {
     /// The keys as they are now.
     pub fn all(&self) -> Vec<DrillKey> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.lock().clone()
     }
 
     /// The multi-Region keys whose primary is `region`.
@@ -67,7 +65,7 @@ impl Keys {
 
     /// `to` is the primary of this key.
     pub fn led(&self, id: &str, to: &Region) {
-        let mut keys = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = self.0.lock();
         keys.iter_mut()
             .filter(|key| key.id == id)
             .for_each(|key| key.primary = to.clone());
@@ -75,16 +73,13 @@ impl Keys {
 
     /// The single-Region keys of `region` are gone with what it had.
     pub fn lost_with(&self, region: &Region) {
-        let mut keys = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = self.0.lock();
         keys.retain(|key| key.multi_region || key.primary != *region);
     }
 
     /// One more key.
     pub fn add(&self, key: DrillKey) {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(key);
+        self.0.lock().push(key);
     }
 }
 

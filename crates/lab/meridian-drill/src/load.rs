@@ -5,12 +5,13 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use kms_client::CallFailure;
 use kms_types::Region;
 use meridian_local::client::is_transient;
+use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::{sync::Semaphore, task::JoinSet};
@@ -159,7 +160,7 @@ impl HomeClient {
             return;
         }
         let (kind, sealed) = {
-            let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut newest = self.newest.lock();
             match encrypted {
                 Some(sealed) => (RequestKind::Decrypt, Some(newest.insert(sealed).clone())),
                 // An outage of Encrypt must not hide one of Decrypt.
@@ -284,19 +285,13 @@ impl HomeClient {
                 "{operation} under `{key}` in {region} was refused: {error}"
             ));
         }
-        let mut avoid = self
-            .avoid_until
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut avoid = self.avoid_until.lock();
         avoid.insert(region.clone(), Instant::now() + AVOID);
     }
 
     /// The Regions that did not answer a moment ago.
     fn avoided(&self) -> BTreeSet<Region> {
-        let avoid = self
-            .avoid_until
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let avoid = self.avoid_until.lock();
         let now = Instant::now();
         avoid
             .iter()

@@ -5,6 +5,7 @@
 
 use kms_os::{system, table::escape_text};
 use kms_types::{Region, Timestamp};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::Value;
 use std::{
@@ -12,7 +13,7 @@ use std::{
     convert::Infallible,
     io,
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -152,10 +153,6 @@ impl Observer {
         u64::try_from(instant.saturating_duration_since(self.begin).as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a line to the timeline and shows it; the answer is its time.
     pub fn event(&self, text: impl Into<String>) -> u64 {
         let event = Event {
@@ -164,18 +161,18 @@ impl Observer {
         };
         self.terminal.event(event.at_ms, &event.event);
         let at_ms = event.at_ms;
-        self.seen().events.push(event);
+        self.seen.lock().events.push(event);
         at_ms
     }
 
     /// Says what takes long; nothing, when it is done.
     pub fn doing(&self, what: String) {
-        *self.doing.lock().unwrap_or_else(PoisonError::into_inner) = what;
+        *self.doing.lock() = what;
     }
 
     /// Names the drill and its step.
     pub fn entitled(&self, title: String) {
-        *self.title.lock().unwrap_or_else(PoisonError::into_inner) = title;
+        *self.title.lock() = title;
     }
 
     /// Shows the progress, until dropped.
@@ -201,15 +198,15 @@ impl Observer {
     /// Returns once the first step has begun.
     pub async fn first_step(&self) {
         let is_step = |it: &Event| it.event.starts_with("step ");
-        while !self.seen().events.iter().any(is_step) {
+        while !self.seen.lock().events.iter().any(is_step) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
     fn view(&self) -> View {
-        let text = |of: &Mutex<String>| of.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let text = |of: &Mutex<String>| of.lock().clone();
         let at_ms = self.now_ms();
-        let seen = self.seen();
+        let seen = self.seen.lock();
         let region = |(name, (ready, nodes)): (&Region, &(usize, usize))| {
             let served = seen
                 .requests
@@ -257,7 +254,7 @@ impl Observer {
     /// A Region returned a ciphertext.
     pub fn sealed(&self, sealed: Sealed) -> Arc<Sealed> {
         let sealed = Arc::new(sealed);
-        let mut seen = self.seen();
+        let mut seen = self.seen.lock();
         seen.counts.encrypts += 1;
         seen.sealed.push(sealed.clone());
         sealed
@@ -272,7 +269,7 @@ impl Observer {
         served_by: Option<&Region>,
         errors: Vec<(Region, String)>,
     ) {
-        let mut seen = self.seen();
+        let mut seen = self.seen.lock();
         let request = ClientRequest {
             kind,
             home: home.clone(),
@@ -292,13 +289,17 @@ impl Observer {
 
     /// So many of a Region's nodes say that they serve.
     pub fn probed(&self, region: &Region, ready: usize, nodes: usize) {
-        self.seen().probed.insert(region.clone(), (ready, nodes));
+        self.seen
+            .lock()
+            .probed
+            .insert(region.clone(), (ready, nodes));
     }
 
     /// A call failed.
     pub fn failed_call(&self, region: &Region, code: &str) {
         *self
-            .seen()
+            .seen
+            .lock()
             .counts
             .errors
             .entry(format!("{region} {code}"))
@@ -307,25 +308,25 @@ impl Observer {
 
     /// Changes the counts.
     pub fn count(&self, change: impl FnOnce(&mut Counts)) {
-        change(&mut self.seen().counts);
+        change(&mut self.seen.lock().counts);
     }
 
     /// Something happened that must never happen.
     pub fn violation(&self, text: String) {
         self.event(format!("VIOLATION {text}"));
-        self.seen().violations.push(text);
+        self.seen.lock().violations.push(text);
     }
 
     /// From now on `region` runs on an earlier state of its disks.
     pub fn went_back(&self, region: &Region) {
-        self.seen().stale.insert(region.clone());
+        self.seen.lock().stale.insert(region.clone());
     }
 
     /// From now on `region` is a new one, and can do again what every Region can. What it alone
     /// could open is gone: how many ciphertexts that were.
     pub fn rebuilt(&self, region: &Region) -> usize {
         self.came_back(region);
-        let mut seen = self.seen();
+        let mut seen = self.seen.lock();
         let before = seen.sealed.len();
         seen.sealed
             .retain(|sealed| sealed.multi_region || sealed.region != *region);
@@ -334,7 +335,7 @@ impl Observer {
 
     /// From now on `region` has everything again that it had.
     pub fn came_back(&self, region: &Region) {
-        let mut seen = self.seen();
+        let mut seen = self.seen.lock();
         if seen.stale.remove(region) {
             seen.stale_until.insert(region.clone(), Instant::now());
         }
@@ -343,43 +344,43 @@ impl Observer {
     /// Returns whether `region` was stale at any time since `began`. A request can be chosen and
     /// refused before a Region is rebuilt, and be judged afterwards.
     pub fn was_stale_since(&self, region: &Region, began: Instant) -> bool {
-        let seen = self.seen();
+        let seen = self.seen.lock();
         seen.stale.contains(region) || seen.stale_until.get(region) >= Some(&began)
     }
 
     /// True if it does.
     pub fn is_stale(&self, region: &Region) -> bool {
-        self.seen().stale.contains(region)
+        self.seen.lock().stale.contains(region)
     }
 
     /// Every violation so far.
     pub fn violations(&self) -> Vec<String> {
-        self.seen().violations.clone()
+        self.seen.lock().violations.clone()
     }
 
     /// Every ciphertext so far.
     pub fn every_sealed(&self) -> Vec<Arc<Sealed>> {
-        self.seen().sealed.clone()
+        self.seen.lock().sealed.clone()
     }
 
     /// The counts so far.
     pub fn counts(&self) -> Counts {
-        self.seen().counts.clone()
+        self.seen.lock().counts.clone()
     }
 
     /// The timeline so far.
     pub fn events(&self) -> Vec<Event> {
-        self.seen().events.clone()
+        self.seen.lock().events.clone()
     }
 
     /// Every request so far.
     pub fn requests(&self) -> Vec<ClientRequest> {
-        self.seen().requests.clone()
+        self.seen.lock().requests.clone()
     }
 
     /// When clients and shared changes were served.
     pub fn successes(&self) -> Successes {
-        requests::successes(&self.seen().requests)
+        requests::successes(&self.seen.lock().requests)
     }
 
     /// For the clients of each Region: the longest time without a success that reaches into

@@ -3,10 +3,11 @@
 
 use kms_types::Region;
 use meridian_local::probe::Probe;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::{sync::watch, task::JoinSet};
@@ -68,7 +69,7 @@ impl Prober {
     /// From now on another node is asked in the place of one.
     pub fn replace(&self, region: &Region, old: SocketAddr, new: SocketAddr) {
         if let Some(nodes) = self.nodes.get(region) {
-            let mut nodes = nodes.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut nodes = nodes.lock();
             nodes
                 .iter_mut()
                 .filter(|node| **node == old)
@@ -127,11 +128,7 @@ impl Watched {
         loop {
             ticks.tick().await;
             // Read for each round, since a node can be replaced.
-            let nodes = self
-                .nodes
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone();
+            let nodes = self.nodes.lock().clone();
             let asked = nodes.iter().map(|node| probe.ready(*node, TIMEOUT));
             let answers = futures::future::join_all(asked).await;
             let ready = answers

@@ -3,12 +3,13 @@
 //! Two threads share nothing with the cluster or its clients. One measures how long it waits for a
 //! processor, and the other how long an fsync takes.
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::{
     io,
     os::unix::fs::FileExt,
     path::Path,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     thread,
     time::{Duration, Instant},
 };
@@ -66,12 +67,7 @@ impl StallMonitor {
 
     /// Returns the stalls so far.
     pub fn stalls(&self) -> Vec<Stall> {
-        merge(
-            self.0
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clone(),
-        )
+        merge(self.0.lock().clone())
     }
 
     /// A probe counts as delayed if it takes longer than the pause before it.
@@ -93,7 +89,7 @@ impl StallMonitor {
                 };
                 done = begin.elapsed();
                 if done > due + pause {
-                    let mut delays = delays.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut delays = delays.lock();
                     delays.push((due.as_millis() as u64, done.as_millis() as u64));
                 }
             }

@@ -3,12 +3,10 @@
 
 mod view;
 
+use parking_lot::Mutex;
 use std::{
     io::{IsTerminal, Write, stderr},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
 pub use view::{RegionView, View};
@@ -150,7 +148,7 @@ impl Terminal {
     }
 
     fn write(&self, text: &str, lives: usize) {
-        let mut alive = self.alive.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut alive = self.alive.lock();
         let back = take_back(std::mem::replace(&mut *alive, lives));
         if cfg!(test) {
             // The test harness captures only this macro, which panics on a closed pipe.

@@ -3,11 +3,8 @@
 
 use kms_os::system::OsEntropy;
 use kms_types::Region;
-use std::{
-    net::SocketAddr,
-    sync::{Arc, PoisonError, RwLock},
-    time::Duration,
-};
+use parking_lot::RwLock;
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -75,10 +72,7 @@ impl Environment {
 
     /// What the cluster consists of now.
     pub fn cluster(&self) -> Arc<Cluster> {
-        self.cluster
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.cluster.read().clone()
     }
 
     /// One of its Regions.
@@ -89,7 +83,7 @@ impl Environment {
     /// Looks at it anew, after a change of its nodes or Regions.
     pub fn refresh(&self) -> Result<(), Error> {
         let now = Arc::new(Cluster::open(&self.dir)?);
-        *self.cluster.write().unwrap_or_else(PoisonError::into_inner) = now;
+        *self.cluster.write() = now;
         Ok(())
     }
 

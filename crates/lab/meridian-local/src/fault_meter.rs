@@ -1,10 +1,11 @@
 //! The identity, random numbers and counters of one injected fault.
 
 use kms_types::Entropy;
+use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::{
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
@@ -73,10 +74,6 @@ impl PartialEq for FaultMeter {
 
 impl Entropy for FaultMeter {
     fn fill(&mut self, bytes: &mut [u8]) {
-        self.0
-            .rng
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .fill(bytes);
+        self.0.rng.lock().fill(bytes);
     }
 }

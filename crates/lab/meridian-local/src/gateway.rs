@@ -35,11 +35,12 @@ use kms_admin::node_file::Role;
 use kms_os::slots::{Slot, Slots};
 use kms_types::{Region, limits::MAX_REQUEST_BYTES};
 use meridian_services::{Destination, Front, HostKind, Placeholders, full};
+use parking_lot::RwLock;
 use rustix::process::{Resource, getrlimit};
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, OnceLock, PoisonError, RwLock},
+    sync::{Arc, OnceLock},
 };
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -160,16 +161,13 @@ impl Gateway {
     }
 
     fn change(&self, change: impl FnOnce(&mut BTreeMap<Region, Arc<RegionPool>>)) {
-        let mut pools = self.pools.write().unwrap_or_else(PoisonError::into_inner);
+        let mut pools = self.pools.write();
         // A copy if requests are under way: these go on with the map that they have.
         change(Arc::make_mut(&mut pools));
     }
 
     fn pools(&self) -> Pools {
-        self.pools
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.pools.read().clone()
     }
 
     /// Serves `door` until the task is dropped.

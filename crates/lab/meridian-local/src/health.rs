@@ -1,12 +1,8 @@
 //! Which nodes answer `GET /ready`, probed all the time. Only the gateway and reports use it;
 //! nothing is decided on it that could make an answer wrong.
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, PoisonError, RwLock, RwLockReadGuard},
-    time::Duration,
-};
+use parking_lot::RwLock;
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
@@ -67,23 +63,21 @@ impl HealthTable {
 
     /// One more node, which has not answered yet.
     pub fn add(&self, node: NodeKey) {
-        let mut nodes = self.nodes.write().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.nodes.write();
         nodes.insert(node, watch::Sender::new(Health::default()));
     }
 
     /// A node that is no more. Who follows it sees it lost.
     pub fn remove(&self, node: &NodeKey) {
         self.gone(node);
-        self.nodes
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(node);
+        self.nodes.write().remove(node);
     }
 
     /// True if the node answered its last probe.
     pub fn is_ready(&self, node: &NodeKey) -> bool {
         self.note_use();
-        self.nodes()
+        self.nodes
+            .read()
             .get(node)
             .is_some_and(|health| health.borrow().ready)
     }
@@ -102,13 +96,14 @@ impl HealthTable {
 
     /// Follows one node's health.
     pub fn follow(&self, node: &NodeKey) -> Option<watch::Receiver<Health>> {
-        self.nodes().get(node).map(watch::Sender::subscribe)
+        self.nodes.read().get(node).map(watch::Sender::subscribe)
     }
 
     /// Returns once each node has been in `state`.
     pub(crate) async fn until_all(&self, state: AwaitedState) {
         let nodes: Vec<_> = self
-            .nodes()
+            .nodes
+            .read()
             .values()
             .map(watch::Sender::subscribe)
             .collect();
@@ -123,14 +118,10 @@ impl HealthTable {
     }
 
     fn starting_interval(&self) -> Duration {
-        let nodes = self.nodes();
+        let nodes = self.nodes.read();
         let starting = nodes.values().filter(|health| !health.borrow().ready);
         let total: Duration = starting.map(|_| STARTING_INTERVAL).sum();
         total.clamp(STARTING_INTERVAL, INTERVAL)
-    }
-
-    fn nodes(&self) -> RwLockReadGuard<'_, BTreeMap<NodeKey, watch::Sender<Health>>> {
-        self.nodes.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The node's process has ended: no need to wait for probes.
@@ -151,7 +142,7 @@ impl HealthTable {
     }
 
     fn set(&self, node: &NodeKey, change: impl FnOnce(&mut Health)) {
-        if let Some(health) = self.nodes().get(node) {
+        if let Some(health) = self.nodes.read().get(node) {
             health.send_modify(change);
         }
     }

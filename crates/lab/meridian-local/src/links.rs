@@ -20,11 +20,12 @@ mod view;
 pub(crate) mod words;
 
 use kms_types::Region;
+use parking_lot::RwLock;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     path::Path,
-    sync::{Arc, PoisonError, RwLock},
+    sync::Arc,
 };
 use tokio::sync::watch;
 
@@ -73,15 +74,12 @@ impl Links {
     /// forgotten.
     pub fn set_cluster(&self, cluster: Arc<Cluster>) {
         let known: BTreeSet<NodeKey> = cluster.nodes().map(|(key, _)| key).collect();
-        *self.cluster.write().unwrap_or_else(PoisonError::into_inner) = cluster;
+        *self.cluster.write() = cluster;
         self.change(|table| table.keep(&known));
     }
 
     fn cluster(&self) -> Arc<Cluster> {
-        self.cluster
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.cluster.read().clone()
     }
 
     /// Opens the way out of each of `nodes`, on any free ports; none if nodes connect directly.

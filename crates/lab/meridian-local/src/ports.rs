@@ -3,11 +3,8 @@
 //! may come between the check and the node's own bind, and then the node says so.
 
 use kms_types::Entropy;
-use std::{
-    net::TcpListener,
-    os::fd::OwnedFd,
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{net::TcpListener, os::fd::OwnedFd};
 
 use crate::{
     error::SpecError,
@@ -97,10 +94,7 @@ fn claim(block: &std::ops::Range<u16>) -> bool {
     let claimed: Result<Vec<OwnedFd>, std::io::Error> = groups.map(bind).collect();
     // The names that were free are given back with the error.
     let Ok(claimed) = claimed else { return false };
-    CLAIMS
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .extend(claimed);
+    CLAIMS.lock().extend(claimed);
     true
 }
 

@@ -5,11 +5,11 @@
 
 use kms_os::span::whole_ms;
 use kms_types::{AccountId, KeyArn, Region};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{
     collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -216,7 +216,7 @@ impl Recorder {
     }
 
     fn current(&self) -> MutexGuard<'_, Option<Recording>> {
-        let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.0.lock();
         current.take_if(|it| it.collected.elapsed() > LEASE);
         current
     }

@@ -5,12 +5,9 @@
 
 use kms_os::system::now;
 use kms_types::Region;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Instant,
-};
+use std::{collections::VecDeque, time::Instant};
 
 /// How many of the newest requests are kept.
 pub const MAX_CALLS: usize = 10_000;
@@ -118,7 +115,7 @@ impl SeenCall {
 
 impl SeenCalls {
     pub(crate) fn begin(&self, mut call: SeenCall) -> PendingCall<'_> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.last_id += 1;
         call.id = state.last_id;
         if state.calls.len() == MAX_CALLS {
@@ -134,21 +131,17 @@ impl SeenCalls {
 
     /// Returns the first page of the requests whose id is above `after`.
     pub(crate) fn page(&self, after: u64) -> Vec<SeenCall> {
-        let state = self.state();
+        let state = self.0.lock();
         let later = state.calls.iter().filter(|call| call.id > after);
         later.take(PAGE_SIZE).cloned().collect()
     }
 
     pub(crate) fn clear(&self) {
-        self.state().calls.clear();
+        self.0.lock().calls.clear();
     }
 
     pub(crate) fn clients(&self) -> Vec<ClientTally> {
-        self.state().clients.clone()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().clients.clone()
     }
 }
 
@@ -156,7 +149,7 @@ impl Drop for PendingCall<'_> {
     fn drop(&mut self) {
         let call = &mut self.call;
         call.duration_ms = u64::try_from(self.started.elapsed().as_millis()).ok();
-        let mut state = self.list.state();
+        let mut state = self.list.0.lock();
         let known = state
             .clients
             .iter()

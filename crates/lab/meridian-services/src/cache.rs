@@ -1,11 +1,10 @@
 //! Values that expire by the cluster's virtual clock.
 
 use kms_types::Timestamp;
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use std::{collections::HashMap, sync::Mutex};
-
-use crate::lock;
+use std::collections::HashMap;
 
 pub(crate) const MINUTE_MS: u64 = 60_000;
 /// A full cache is emptied, which only causes more KMS calls.
@@ -16,13 +15,13 @@ pub(crate) struct Cache(Mutex<HashMap<String, (Timestamp, Value)>>);
 
 impl Cache {
     pub(crate) fn get<T: DeserializeOwned>(&self, name: &str, now: Timestamp) -> Option<T> {
-        let entries = lock(&self.0);
+        let entries = self.0.lock();
         let (_, value) = entries.get(name).filter(|(expiry, _)| now < *expiry)?;
         T::deserialize(value).ok()
     }
 
     pub(crate) fn insert(&self, name: String, value: &impl Serialize, expiry: Timestamp) {
-        let mut entries = lock(&self.0);
+        let mut entries = self.0.lock();
         if entries.len() >= MAX_ENTRIES {
             entries.clear();
         }
@@ -30,10 +29,10 @@ impl Cache {
     }
 
     pub(crate) fn remove_all(&self, prefix: &str) {
-        lock(&self.0).retain(|name, _| !name.starts_with(prefix));
+        self.0.lock().retain(|name, _| !name.starts_with(prefix));
     }
 
     pub(crate) fn clear(&self) {
-        lock(&self.0).clear();
+        self.0.lock().clear();
     }
 }

@@ -11,13 +11,9 @@ use kms_sigv4_verify::{
     delegated::{SignatureClaim, is_signature_parameter},
 };
 use kms_types::{AccountId, Region};
+use parking_lot::Mutex;
 use serde_json::Value;
-use std::{
-    fmt::Display,
-    mem,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{fmt::Display, mem, sync::Arc, time::Duration};
 
 use crate::{
     Body, Front, Peer,
@@ -27,7 +23,7 @@ use crate::{
     form::Form,
     full,
     headers::HeadersExt,
-    lock, payload,
+    payload,
     protocol::{self, Credential, FORM_TYPE, JSON_SERVICES, Protocol, closing},
     services,
     xml::Element,
@@ -165,7 +161,9 @@ impl Call {
             ));
         }
         let target = protocol::target(&self.head).to_owned();
-        let is_small = lock(&self.stream)
+        let is_small = self
+            .stream
+            .lock()
             .as_ref()
             .and_then(|body| body.size_hint().exact())
             .is_some_and(|bytes| bytes <= SMALL_BODY_BYTES);
@@ -264,7 +262,7 @@ impl Call {
     }
 
     fn take_stream(&self) -> Option<Body> {
-        mem::take(&mut lock(&self.stream))
+        mem::take(&mut self.stream.lock())
     }
 
     pub(crate) fn take_body(&self) -> Body {
@@ -274,7 +272,7 @@ impl Call {
 
     /// Puts back the unread part of the result of [`Self::take_body`].
     pub(crate) fn restore_body(&self, rest: Body) {
-        *lock(&self.stream) = Some(rest);
+        *self.stream.lock() = Some(rest);
     }
 
     /// Reads the body into `self.body`.

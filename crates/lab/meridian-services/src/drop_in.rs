@@ -157,7 +157,7 @@ impl Front {
             }
         }
         self.cache.clear();
-        crate::lock(&self.emulator.replay).note_reset();
+        self.emulator.replay.lock().note_reset();
         self.drop_in.administrators.lock().await.clear();
         self.drop_in.is_unchanged.store(true, SeqCst);
         Ok(())

@@ -7,7 +7,8 @@ use hyper_util::{
     client::legacy::{Client, connect::HttpConnector},
     rt::{TokioExecutor, TokioTimer},
 };
-use std::{error::Error as StdError, iter, sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::{error::Error as StdError, iter, time::Duration};
 
 use crate::{
     Body, EmulatorUrl,

@@ -7,13 +7,14 @@ use kms_os::error::FileError;
 use kms_sigv4::{PathForm, SigningContext, sign_request};
 use kms_sigv4_verify::delegated::{self, SignatureClaim, Verification};
 use kms_types::{AccountId, Region, Timestamp};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
     io,
     path::Path,
-    sync::{Arc, Mutex, atomic::AtomicBool},
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 use tokio::time::{sleep, timeout};
@@ -26,7 +27,7 @@ use crate::{
     emulator::Emulator,
     error::{Error, Result},
     json::JsonExt,
-    key_access, lock,
+    key_access,
     services::{lambda::role::FunctionToken, s3::replication},
     shared::adoption::Adoption,
     store::Store,
@@ -188,11 +189,11 @@ impl Front {
 
     /// Returns the counters.
     pub fn report(&self) -> ServicesReport {
-        lock(&self.report).clone()
+        self.report.lock().clone()
     }
 
     pub(crate) fn count_unchecked(&self, name: &str) {
-        increment(&mut lock(&self.report).unchecked, name);
+        increment(&mut self.report.lock().unchecked, name);
     }
 
     /// Counts a read whose key cannot be checked, or refuses it in strict mode.
@@ -216,7 +217,7 @@ impl Front {
     }
 
     pub(crate) fn count_replication_failure(&self, name: &str) {
-        increment(&mut lock(&self.report).replication_failures, name);
+        increment(&mut self.report.lock().replication_failures, name);
     }
 
     /// Returns the signer's account and the Region's time.

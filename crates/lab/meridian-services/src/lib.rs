@@ -48,9 +48,3 @@ pub use placeholders::{
 pub use protocol::{error_response, query_error, reject};
 pub use replay::Checkpoint;
 pub use services::{ENDPOINT_VARIABLES, MANAGED_KEYS, service_name};
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -21,7 +21,7 @@ use crate::{
     error::{Error, Result},
     full,
     headers::HeadersExt,
-    lock, payload, protocol,
+    payload, protocol,
     settings::SEEN,
     shared::adoption,
 };
@@ -59,13 +59,13 @@ impl Front {
     /// Empties the emulator, and records its requests until [`Self::checkpoint`].
     pub async fn start_recording(self: &Arc<Self>) -> Result<()> {
         self.clone().reset_emulator().await?;
-        lock(&self.emulator.replay).recording = Some(Vec::new());
+        self.emulator.replay.lock().recording = Some(Vec::new());
         Ok(())
     }
 
     /// Records all further requests, for any number of checkpoints. The emulator keeps its data.
     pub fn record_endlessly(&self) {
-        *lock(&self.emulator.replay) = Replay::endless();
+        *self.emulator.replay.lock() = Replay::endless();
     }
 
     /// Returns the present state, and ends a recording that is not endless.
@@ -78,7 +78,7 @@ impl Front {
                 kms_types::AccountId::LOCAL,
             ))
             .await;
-            let exchanges = lock(&self.emulator.replay).exchanges()?;
+            let exchanges = self.emulator.replay.lock().exchanges()?;
             let mut records = self.store.list::<Value>("")?;
             // Resources will have other creation times.
             records.retain(|(name, _)| !name.starts_with(SEEN));
@@ -88,16 +88,16 @@ impl Front {
 
     /// A function has its event and its variables from the emulator, and so the ids drawn anew.
     pub(crate) fn with_first_ids(&self, text: &[u8]) -> Vec<u8> {
-        translated(text, &lock(&self.emulator.replay).from_emulator)
+        translated(text, &self.emulator.replay.lock().from_emulator)
     }
 
     /// Returns to a checkpoint. The result names its requests that the emulator has refused now.
     pub fn restore(self: Arc<Self>, checkpoint: &Checkpoint) -> BoxFuture<'_, Result<Vec<String>>> {
         Box::pin(async move {
-            let is_endless = std::mem::take(&mut *lock(&self.emulator.replay)).is_endless;
+            let is_endless = std::mem::take(&mut *self.emulator.replay.lock()).is_endless;
             let refused = self.repeat_all(checkpoint).await;
             if is_endless {
-                let mut replay = lock(&self.emulator.replay);
+                let mut replay = self.emulator.replay.lock();
                 replay.is_endless = true;
                 replay.recording = refused.is_ok().then(|| checkpoint.exchanges.clone());
                 replay.recorded_bytes = checkpoint.exchanges.iter().map(size).sum();
@@ -125,7 +125,7 @@ impl Front {
                     target.unwrap_or(request.uri().path())
                 ));
             }
-            let mut replay = lock(&self.emulator.replay);
+            let mut replay = self.emulator.replay.lock();
             replay.learn(first.body(), again.body(), &mut known);
             for (name, value) in first.headers() {
                 let other = again.headers().get(name).unwrap_or(value);
@@ -142,7 +142,7 @@ impl Front {
 impl Emulator {
     /// Sends a request once.
     pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>> {
-        let is_recorded = lock(&self.replay).records(request.headers());
+        let is_recorded = self.replay.lock().records(request.headers());
         match is_recorded {
             true => self.record(request).await,
             false => self.translate(request).await,
@@ -150,7 +150,7 @@ impl Emulator {
     }
 
     async fn translate(&self, request: Request<Body>) -> Result<Response<Body>> {
-        if lock(&self.replay).to_emulator.is_empty() {
+        if self.replay.lock().to_emulator.is_empty() {
             return self.transmit(request).await;
         }
         // The content of S3 objects is the user's, and has checksums.
@@ -158,23 +158,23 @@ impl Emulator {
         let is_s3 = protocol::signing_name(&head).is_none_or(|name| name == "s3");
         let uri = translated(
             head.uri.to_string().as_bytes(),
-            &lock(&self.replay).to_emulator,
+            &self.replay.lock().to_emulator,
         );
         head.uri = uri.try_into().map_err(Error::internal)?;
-        translate_headers(&mut head.headers, &lock(&self.replay).to_emulator);
+        translate_headers(&mut head.headers, &self.replay.lock().to_emulator);
         if !is_s3 || head.uri.query().is_some_and(|it| it.starts_with("delete")) {
             let bytes = payload::read(body).await?;
-            body = full(translated(&bytes, &lock(&self.replay).to_emulator));
+            body = full(translated(&bytes, &self.replay.lock().to_emulator));
         }
         let (mut head, mut body) = self
             .transmit(Request::from_parts(head, body))
             .await?
             .into_parts();
-        translate_headers(&mut head.headers, &lock(&self.replay).from_emulator);
+        translate_headers(&mut head.headers, &self.replay.lock().from_emulator);
         if !head.headers.contains_key("etag") {
             head.headers.remove("x-amz-crc32");
             let bytes = payload::read(body).await?;
-            body = full(translated(&bytes, &lock(&self.replay).from_emulator));
+            body = full(translated(&bytes, &self.replay.lock().from_emulator));
         }
         Ok(Response::from_parts(head, body))
     }
@@ -190,7 +190,7 @@ impl Emulator {
             return Ok(response);
         }
         let response = read(response).await?;
-        lock(&self.replay).add((request, response.clone()))?;
+        self.replay.lock().add((request, response.clone()))?;
         Ok(response.map(full))
     }
 

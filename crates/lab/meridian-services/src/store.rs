@@ -4,19 +4,16 @@ use kms_os::{
     error::{FileError, damaged, io_error},
     file,
 };
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
-    sync::Mutex,
 };
 
-use crate::{
-    error::{Error, Result},
-    lock,
-};
+use crate::error::{Error, Result};
 
 pub(crate) struct Store {
     directory: PathBuf,
@@ -49,7 +46,8 @@ impl Store {
     }
 
     pub(crate) fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
-        lock(&self.records)
+        self.records
+            .lock()
             .get(name)
             .map(T::deserialize)
             .transpose()
@@ -58,7 +56,8 @@ impl Store {
 
     /// Returns the records whose names start with `prefix`, sorted by name.
     pub(crate) fn list<T: DeserializeOwned>(&self, prefix: &str) -> Result<Vec<(String, T)>> {
-        lock(&self.records)
+        self.records
+            .lock()
             .range(prefix.to_owned()..)
             .take_while(|(name, _)| name.starts_with(prefix))
             .map(|(name, record)| {
@@ -102,7 +101,7 @@ impl Store {
     }
 
     async fn write(&self, name: &str, record: Value) -> Result<()> {
-        if *lock(&self.records).get(name).unwrap_or(&Value::Null) == record {
+        if *self.records.lock().get(name).unwrap_or(&Value::Null) == record {
             return Ok(());
         }
         let path = self
@@ -125,8 +124,8 @@ impl Store {
             .map_err(Error::internal)?
             .map_err(Error::internal)?;
         match is_removal {
-            true => lock(&self.records).remove(name),
-            false => lock(&self.records).insert(name.to_owned(), record),
+            true => self.records.lock().remove(name),
+            false => self.records.lock().insert(name.to_owned(), record),
         };
         Ok(())
     }

@@ -2,10 +2,10 @@
 //!
 //! A caller still waits briefly for its line, because the process may exit right after it.
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::{
     collections::VecDeque,
     io::{self, Write},
-    sync::{Condvar, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 use tracing::{Level, Metadata};
@@ -44,7 +44,7 @@ impl LogQueue {
     /// Never returns.
     pub(super) fn write_to(&self, mut output: impl Write) {
         loop {
-            let mut backlog = self.backlog();
+            let mut backlog = self.backlog.lock();
             if let Some(line) = backlog.lines.pop_front() {
                 backlog.bytes -= line.len();
                 drop(backlog);
@@ -60,25 +60,21 @@ impl LogQueue {
             } else {
                 backlog.busy_since = None;
                 self.drained.notify_all();
-                drop(self.filled.wait(backlog));
+                self.filled.wait(&mut backlog);
             }
         }
     }
 
     /// Returns `false` if the output is stalled.
     pub(super) fn flush(&self) -> bool {
-        self.wait(self.backlog(), ERROR_WAIT)
+        self.wait(self.backlog.lock(), ERROR_WAIT)
     }
 
-    fn wait(&self, backlog: MutexGuard<'_, Backlog>, limit: Duration) -> bool {
+    fn wait(&self, mut backlog: MutexGuard<'_, Backlog>, limit: Duration) -> bool {
         let since = backlog.busy_since;
         let is_busy = |now: &mut Backlog| since.is_some() && now.busy_since == since;
-        let waited = self.drained.wait_timeout_while(backlog, limit, is_busy);
-        waited.is_ok_and(|(_, result)| !result.timed_out())
-    }
-
-    fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+        let waited = self.drained.wait_while_for(&mut backlog, is_busy, limit);
+        !waited.timed_out()
     }
 }
 
@@ -123,7 +119,7 @@ impl<'a> MakeWriter<'a> for &'static LogQueue {
 impl Write for QueueWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let Self(queue, limit) = self;
-        let mut backlog = queue.backlog();
+        let mut backlog = queue.backlog.lock();
         let wait = backlog.push(line, *limit, Instant::now());
         queue.filled.notify_one();
         queue.wait(backlog, wait);
@@ -177,7 +173,7 @@ mod tests {
                 .write_all(line.as_bytes())
                 .unwrap();
         }
-        assert_eq!(queue.backlog().dropped, 76);
+        assert_eq!(queue.backlog.lock().dropped, 76);
         let (mut reader, writer) = io::pipe().unwrap();
         let shared = queue.clone();
         std::thread::spawn(move || shared.write_to(writer));

@@ -7,12 +7,13 @@ pub(crate) mod writer;
 use kms_os::write_monitor::{WriteMonitor, WriteState};
 use kms_tlog::Frontier;
 use kms_types::{NodeId, Timestamp};
+use parking_lot::MutexGuard;
 use serde_json::Value;
 use std::{
     io,
     path::{Path, PathBuf},
     sync::{
-        Arc, MutexGuard, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     thread::{self, JoinHandle},
@@ -299,7 +300,7 @@ impl AuditLog {
     }
 
     fn lock_tree(&self) -> MutexGuard<'_, RecordTree> {
-        self.0.tree.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.tree.lock()
     }
 
     fn gone(&self) -> AuditError {

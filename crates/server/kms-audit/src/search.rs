@@ -26,6 +26,7 @@ pub use query::{Answer, Event, Events, Filter, Page, Position, Question, Term, T
 pub use requests::Requests;
 pub use uses::{Use, Uses};
 
+use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 use std::{
     collections::BTreeSet,
@@ -33,7 +34,7 @@ use std::{
     io::{self, SeekFrom},
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use crate::store::{
@@ -233,7 +234,7 @@ impl Search {
 
     fn growing(&self, path: &Path, file: File) -> io::Result<(Head, Option<Opened>)> {
         let inode = file.metadata()?.ino();
-        let mut growing = self.growing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut growing = self.growing.lock();
         growing.retain(|known| known.path != *path || known.inode == inode);
         if !growing.iter().any(|known| known.path == *path) {
             growing.push(Growing {
@@ -319,7 +320,7 @@ fn index_of(path: &Path, lines: &mut dyn Lines, reserve_bytes: u64) -> io::Resul
     // One at a time: who asks again after a time-out would otherwise index the same files beside
     // the earlier question, and make both slower.
     static INDEXING: Mutex<()> = Mutex::new(());
-    let _alone = INDEXING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _alone = INDEXING.lock();
     if let Some(index) = kept_index(path, length) {
         return Ok(index);
     }

@@ -3,10 +3,11 @@
 use kms_raft::Applied;
 use kms_state::{State, encode};
 use kms_types::{KeyId, RecordVersion, Region};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::pin,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::{
@@ -83,7 +84,7 @@ impl ChangeQueues {
 
     /// The ticket has the turn at once if no other call has it.
     pub(crate) fn join(&self, key: KeyId, kind: ChangeKind) -> Result<Ticket, WaitError> {
-        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.queues.lock();
         queues.retain(|_, queue| queue.strong_count() > 0);
         let queue = queues
             .get(&(key, kind))
@@ -189,12 +190,7 @@ impl Ticket {
     }
 
     async fn wait_for_large_joins(&self) {
-        let overdue = || {
-            self.queue
-                .overdue
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
+        let overdue = || self.queue.overdue.lock();
         let record = self.applied.borrow().state.committed(&self.key).cloned();
         let awaited = &self.joining(&self.applied.borrow().state) - &overdue();
         if awaited.is_empty() || encode(&record).len() <= LARGE_RECORD_BYTES {

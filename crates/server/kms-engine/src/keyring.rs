@@ -8,9 +8,10 @@ use kms_ops::KeyRing;
 use kms_rootkey::RootKeys;
 use kms_state::State;
 use kms_types::MaterialId;
+use parking_lot::RwLock;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, PoisonError, RwLock},
+    sync::Arc,
 };
 
 use crate::{private_key_cache::PrivateKeyCache, signing_keys::SigningKeys};
@@ -60,9 +61,9 @@ impl RegionKeyRing {
     pub fn follow(&self, state: &State) {
         let known = self.signing.of(state);
         if known.verifying() != self.known().verifying() {
-            *self.known.write().unwrap_or_else(PoisonError::into_inner) = known;
+            *self.known.write() = known;
         }
-        let given = self.given.read().unwrap_or_else(PoisonError::into_inner);
+        let given = self.given.read();
         if !state
             .domain_keys()
             .any(|wrapped| given.contains(&wrapped.recipient))
@@ -93,18 +94,15 @@ impl RegionKeyRing {
     /// has opened by then must close once it has caught up, and stay closed for older views.
     fn lock_if_retired(&self, state: &State) {
         let retired = state.retired_root_keys();
-        let mut given = self.given.write().unwrap_or_else(PoisonError::into_inner);
+        let mut given = self.given.write();
         if !given.is_disjoint(&retired) && given.is_disjoint(&state.root_keys()) {
             given.retain(|key| !retired.contains(key));
-            self.opened
-                .write()
-                .unwrap_or_else(PoisonError::into_inner)
-                .clear();
+            self.opened.write().clear();
         }
     }
 
     fn known(&self) -> Arc<SigningKey> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         known.clone()
     }
 
@@ -122,35 +120,33 @@ impl RegionKeyRing {
 
     /// The root keys of this node; none on a witness, and while they are sealed.
     pub fn root_keys(&self) -> Option<RootKeys> {
-        let roots = self.roots.read().unwrap_or_else(PoisonError::into_inner);
+        let roots = self.roots.read();
         roots.clone()
     }
 
     /// The root key of this name, if the node has it.
     pub fn root_key(&self, recipient: RecipientId) -> Option<Arc<RootKey>> {
-        let roots = self.roots.read().unwrap_or_else(PoisonError::into_inner);
+        let roots = self.roots.read();
         roots.as_ref()?.find(recipient).cloned()
     }
 
     /// From now on these are the root keys. Domain keys that are open stay so.
     pub fn set_root_keys(&self, keys: RootKeys) {
-        let mut given = self.given.write().unwrap_or_else(PoisonError::into_inner);
+        let mut given = self.given.write();
         given.extend(keys.iter().map(|key| key.recipient()));
-        let mut roots = self.roots.write().unwrap_or_else(PoisonError::into_inner);
+        let mut roots = self.roots.write();
         if roots.as_ref() != Some(&keys) {
-            let previous = self.previous_roots.write();
-            *previous.unwrap_or_else(PoisonError::into_inner) = roots.replace(keys);
+            *self.previous_roots.write() = roots.replace(keys);
         }
     }
 
     fn previous_root_key(&self, recipient: RecipientId) -> Option<Arc<RootKey>> {
         let previous = self.previous_roots.read();
-        let previous = previous.unwrap_or_else(PoisonError::into_inner);
         previous.as_ref()?.find(recipient).cloned()
     }
 
     fn insert(&self, key: DomainKey) {
-        let mut opened = self.opened.write().unwrap_or_else(PoisonError::into_inner);
+        let mut opened = self.opened.write();
         opened.insert(key.version(), Arc::new(key));
     }
 }
@@ -161,15 +157,11 @@ impl KeyRing for RegionKeyRing {
     }
 
     fn domain_key(&self, version: u32) -> Option<Arc<DomainKey>> {
-        self.opened
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&version)
-            .cloned()
+        self.opened.read().get(&version).cloned()
     }
 
     fn current_domain_key(&self) -> Option<Arc<DomainKey>> {
-        let opened = self.opened.read().unwrap_or_else(PoisonError::into_inner);
+        let opened = self.opened.read();
         opened.last_key_value().map(|(_, key)| key.clone())
     }
 

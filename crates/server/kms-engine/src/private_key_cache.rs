@@ -2,11 +2,8 @@
 
 use kms_crypto::KeyMaterial;
 use kms_types::{KeySpec, MaterialId};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const LIFETIME: Duration = Duration::from_secs(2);
 const MAX_KEYS: usize = 256;
@@ -38,10 +35,7 @@ impl PrivateKeyCache {
 
     /// Returns the old keys, so that they are wiped outside the lock.
     fn replace(&self, keys: Option<Keys>) -> Option<Keys> {
-        std::mem::replace(
-            &mut self.0.lock().unwrap_or_else(PoisonError::into_inner),
-            keys,
-        )
+        std::mem::replace(&mut self.0.lock(), keys)
     }
 
     pub(crate) fn share(&self, id: MaterialId, material: KeyMaterial) -> Arc<KeyMaterial> {
@@ -55,7 +49,7 @@ impl PrivateKeyCache {
                     | KeySpec::EccSecgP256k1
             );
         let material = Arc::new(material);
-        match &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &mut *self.0.lock() {
             Some(keys) if pays && (keys.len() < MAX_KEYS || keys.contains_key(&id)) => {
                 keys.entry(id).or_insert(material).clone()
             }

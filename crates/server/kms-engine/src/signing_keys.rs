@@ -3,7 +3,8 @@
 
 use kms_crypto::{SigningKey, VerifyingKey};
 use kms_state::State;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use parking_lot::RwLock;
+use std::sync::Arc;
 
 /// One key or more.
 pub struct SigningKeys(RwLock<Keys>);
@@ -25,24 +26,20 @@ impl SigningKeys {
         Self(RwLock::new(Keys { newest, earlier }))
     }
 
-    fn keys(&self) -> RwLockReadGuard<'_, Keys> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// From now on these are the keys.
     pub fn replace(&self, with: &Self) {
-        let keys = with.keys().clone();
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = keys;
+        let keys = with.0.read().clone();
+        *self.0.write() = keys;
     }
 
     /// Returns the newest key.
     pub fn newest(&self) -> Arc<SigningKey> {
-        self.keys().newest.clone()
+        self.0.read().newest.clone()
     }
 
     /// All of them, the newest first.
     pub fn all(&self) -> Vec<Arc<SigningKey>> {
-        let Keys { newest, earlier } = self.keys().clone();
+        let Keys { newest, earlier } = self.0.read().clone();
         std::iter::once(newest).chain(earlier).collect()
     }
 
@@ -55,7 +52,7 @@ impl SigningKeys {
     /// all at once, and so does this Region, at the same entry on every node.
     pub fn of(&self, state: &State) -> Arc<SigningKey> {
         let known = known_key(state);
-        let keys = self.keys();
+        let keys = self.0.read();
         let mut earlier = keys.earlier.iter();
         let known = earlier.find(|key| Some(key.verifying()) == known);
         known.unwrap_or(&keys.newest).clone()

@@ -8,11 +8,8 @@ use kms_state::{
     AccessKeyUsage, Command, LastUsage, Origin, Outcome, Proposal, UsedAccessKey, UsedKey,
 };
 use kms_types::{Entropy, KeyId, ProposalId};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 use crate::{entropy::OsEntropy, group::Group};
@@ -44,7 +41,7 @@ struct Batch {
 impl UsageLog {
     /// Notes a use. An older one than what is noted changes nothing.
     pub fn note(&self, key: KeyId, last: LastUsage) {
-        let mut noted = self.noted();
+        let mut noted = self.0.lock();
         let place = noted.keys.entry(key).or_insert(last);
         if last.at >= place.at {
             *place = last;
@@ -53,7 +50,7 @@ impl UsageLog {
 
     /// Notes that a request was signed with an access key.
     pub fn note_access_key(&self, id: &str, last: AccessKeyUsage) {
-        let mut noted = self.noted();
+        let mut noted = self.0.lock();
         match noted.access_keys.get_mut(id) {
             Some(place) if last.at >= place.at => *place = last,
             Some(_) => {}
@@ -61,12 +58,8 @@ impl UsageLog {
         }
     }
 
-    fn noted(&self) -> MutexGuard<'_, Noted> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn take(&self, most: usize) -> Batch {
-        let mut noted = self.noted();
+        let mut noted = self.0.lock();
         let mut batch = Batch::default();
         while batch.len() < most {
             let Some((key, last)) = noted.keys.pop_first() else {

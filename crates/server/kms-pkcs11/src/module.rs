@@ -12,11 +12,12 @@ use cryptoki::{
     slot::Slot,
     types::AuthPin,
 };
+use parking_lot::Mutex;
 use rustix::process::{self, Signal};
 use std::{
     io::{self, Read, Write},
     os::{fd::AsFd, unix::net::UnixStream},
-    sync::{Mutex, MutexGuard, OnceLock, PoisonError, mpsc},
+    sync::{OnceLock, mpsc},
     thread,
     time::Duration,
 };
@@ -50,11 +51,11 @@ pub fn serve_module() -> io::Result<()> {
     };
     let requests = Mutex::new(requests);
     let replies = Mutex::new(&socket);
-    let next = || locked(&requests).recv();
+    let next = || requests.lock().recv();
     let work = || -> io::Result<()> {
         while let Ok((number, request)) = next() {
             let frame = message::frame(number, &module.answer(request))?;
-            locked(&replies).write_all(&frame)?;
+            replies.lock().write_all(&frame)?;
         }
         Ok(())
     };
@@ -71,10 +72,6 @@ pub fn serve_module() -> io::Result<()> {
         // Not `exit`, which runs the library's handlers: they wait for a thread that hangs in it.
         Ok(process::kill_process(process::getpid(), Signal::KILL)?)
     })
-}
-
-fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn read(mut socket: &UnixStream) -> io::Result<(u64, Request)> {
@@ -107,7 +104,7 @@ impl Module {
                     .into())
             }
             Request::Logout => {
-                let result = locked(&self.idle).first().map_or(Ok(()), Keys::logout);
+                let result = self.idle.lock().first().map_or(Ok(()), Keys::logout);
                 // The receiver lives until the process ends.
                 let _ = self.logged_out.send(());
                 result.map(|()| Vec::new().into())
@@ -116,7 +113,7 @@ impl Module {
             Request::Run(operation) => {
                 let mut keys = self.session()?;
                 let reply = keys.run(&operation);
-                locked(&self.idle).push(keys);
+                self.idle.lock().push(keys);
                 reply
             }
         }
@@ -132,12 +129,14 @@ impl Module {
         }
         let session = library.open_rw_session(*slot)?;
         session.login(UserType::User, Some(&AuthPin::from(pin)))?;
-        locked(&self.idle).push(Keys::new(session, mechanisms.clone()));
+        self.idle
+            .lock()
+            .push(Keys::new(session, mechanisms.clone()));
         Ok(())
     }
 
     fn session(&self) -> Result<Keys, TokenError> {
-        if let Some(idle) = locked(&self.idle).pop() {
+        if let Some(idle) = self.idle.lock().pop() {
             return Ok(idle);
         }
         let (library, slot, mechanisms) = self.attached.get().ok_or(TokenError::NoToken)?;

@@ -2,12 +2,12 @@
 //! not answer.
 
 use bincode::config::standard;
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     io,
     os::{fd::OwnedFd, unix::net::UnixStream as StdStream},
     process::Stdio,
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 use tokio::{
@@ -147,7 +147,7 @@ async fn converse(
 ) -> io::Result<()> {
     let (mut replies, mut requests) = socket.into_split();
     let waiting = Mutex::new(HashMap::new());
-    let waiting = || waiting.lock().unwrap_or_else(PoisonError::into_inner);
+    let waiting = || waiting.lock();
     let send = async {
         let mut number = 0;
         while let Some((request, sender)) = asked.recv().await {

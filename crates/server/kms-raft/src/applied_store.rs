@@ -15,15 +15,15 @@ use crate::applied::{Applied, AppliedMark};
 use crate::applied_changes::{read_change, write_change};
 use crate::decoder::decode_while;
 use crate::disk::is_full;
-use crate::mutex::lock;
 use crate::rules;
 use crate::state_engine::{StateBatch, StateEngine, StateRecord, StateTree};
 use kms_state::{Change, DecodeError, State};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::{io, mem};
 
 const MARK_KEY: &[u8] = b"m";
@@ -279,13 +279,13 @@ impl AppliedStore {
 
     /// Takes what more entries have made of the state, for the next [`Self::flush`].
     pub(crate) fn push(&self, applied: Applied) {
-        lock(&self.waiting).newest = Some(applied);
+        self.waiting.lock().newest = Some(applied);
     }
 
     /// Takes a state that a durable snapshot has in the place of all before, for the next
     /// [`Self::flush`].
     pub(crate) fn replace(&self, applied: Applied) {
-        *lock(&self.waiting) = Waiting {
+        *self.waiting.lock() = Waiting {
             newest: Some(applied),
             is_replacement: true,
         };
@@ -294,7 +294,7 @@ impl AppliedStore {
     /// Writes what waits.
     pub(crate) fn flush(&self) -> io::Result<()> {
         self.change(|written| {
-            let waiting = mem::take(&mut *lock(&self.waiting));
+            let waiting = mem::take(&mut *self.waiting.lock());
             let Some(applied) = waiting.newest else {
                 return Ok(());
             };
@@ -333,7 +333,7 @@ impl AppliedStore {
     }
 
     fn change(&self, write: impl FnOnce(&mut Written) -> io::Result<()>) -> io::Result<()> {
-        let mut kept = lock(&self.written);
+        let mut kept = self.written.lock();
         let failed = || io::Error::other("an earlier write of the stored state has failed");
         let mut written = kept.take().ok_or_else(failed)?;
         write(&mut written)?;

@@ -3,10 +3,9 @@
 //! Nodes publish their states after groups of entries that differ from node to node, so the state
 //! machine keeps the state at entries that every node chooses alike.
 
-use crate::mutex::lock;
 use kms_state::State;
 use kms_types::Timestamp;
-use std::sync::Mutex;
+use parking_lot::Mutex;
 
 /// The interval between checkpoints of a small state, in Region time.
 const INTERVAL_MS: u64 = 10_000;
@@ -34,7 +33,7 @@ impl Checkpoint {
 
     /// Takes the state, so that its old rows are freed once it has been hashed.
     pub fn take_state(&self) -> Option<State> {
-        lock(&self.state).take()
+        self.state.lock().take()
     }
 }
 

@@ -5,7 +5,7 @@
 
 use crate::{
     AppendRequest, AppendResponse, ElectionTiming, LogId, NodePositions, Raft, TypeConfig, Vote,
-    VoteRequest, VoteResponse, election_timing::TimerLateness, mutex::lock,
+    VoteRequest, VoteResponse, election_timing::TimerLateness,
 };
 use kms_os::write_monitor::WriteFault;
 use openraft::{
@@ -14,10 +14,8 @@ use openraft::{
     errors::{Fatal, RaftError},
     raft::TransferLeaderRequest,
 };
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
 /// How long a heartbeat's response waits for unrelated entries to reach the disk.
@@ -75,12 +73,12 @@ impl Elections {
 
     /// Notes that a task that should have woken at `due` runs now.
     pub fn note_wakeup(&self, due: Instant) {
-        lock(&self.lateness).record(Instant::now(), due.elapsed());
+        self.lateness.lock().record(Instant::now(), due.elapsed());
     }
 
     /// How long this machine currently takes to write to its log, or to run a task.
     pub fn delay(&self) -> Duration {
-        let lateness = lock(&self.lateness).estimate(Instant::now());
+        let lateness = self.lateness.lock().estimate(Instant::now());
         self.positions.log_writes().latency.max(lateness)
     }
 
@@ -159,7 +157,7 @@ impl Elections {
     pub async fn transfer_leader(&self, to: u64) -> Result<(), NotServed> {
         let vote = self.stored_vote();
         {
-            let mut transfer = lock(&self.transfer);
+            let mut transfer = self.transfer.lock();
             // A repeated attempt must not put off the deadline.
             transfer.take_if(|(of, _)| *of != vote);
             transfer.get_or_insert((vote, Instant::now()));
@@ -169,7 +167,10 @@ impl Elections {
 
     /// Makes a leader step down if its transfer has outlasted `limit`, so that it can campaign.
     pub async fn expire_transfer(&self, limit: Duration) -> Result<(), NotServed> {
-        let transfer = lock(&self.transfer).filter(|(of, _)| *of == self.stored_vote());
+        let transfer = self
+            .transfer
+            .lock()
+            .filter(|(of, _)| *of == self.stored_vote());
         let Some((vote, _)) = transfer.filter(|(_, at)| at.elapsed() >= self.extend(limit)) else {
             return Ok(());
         };

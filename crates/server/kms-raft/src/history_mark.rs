@@ -10,11 +10,11 @@
 //! use the same terms and indexes, so a node must know its history before it takes its first entry.
 
 use crate::disk::{Disk, read_small, replace_file};
-use crate::mutex::lock;
 use kms_state::{History, HistoryOrigin};
+use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::{fmt, io};
 
 const HISTORY_FILE: &str = "history";
@@ -114,12 +114,12 @@ impl HistoryMark {
 
     /// Returns the history that the node is bound to.
     pub fn history(&self) -> Option<History> {
-        *lock(&self.history)
+        *self.history.lock()
     }
 
     /// Durably binds the node to a history. Fails if it is bound to another one.
     pub fn bind(&self, history: History) -> io::Result<()> {
-        let mut bound = lock(&self.history);
+        let mut bound = self.history.lock();
         match *bound {
             Some(own) if own.id == history.id => Ok(()),
             Some(own) => Err(io::Error::other(format!(
@@ -137,12 +137,12 @@ impl HistoryMark {
 
     /// Returns why the node's state cannot be trusted, if that was found out.
     pub fn divergence(&self) -> Option<String> {
-        lock(&self.divergence).clone()
+        self.divergence.lock().clone()
     }
 
     /// Records that the node's state cannot be trusted, so that a restart does not make it serve.
     pub fn mark_diverged(&self, reason: &str) -> io::Result<()> {
-        *lock(&self.divergence) = Some(reason.to_owned());
+        *self.divergence.lock() = Some(reason.to_owned());
         replace_file(&*self.disk, &self.dir, DIVERGED_FILE, reason)
     }
 }

@@ -12,11 +12,12 @@
 //! are held back on their way to it ([`Leases::release`]).
 
 use crate::{
-    AppendResponse, LeaderId, LogId, StoredMembership, Vote, mutex::lock, position::acknowledged,
-    rules, segment_log::SegmentLog,
+    AppendResponse, LeaderId, LogId, StoredMembership, Vote, position::acknowledged, rules,
+    segment_log::SegmentLog,
 };
 use kms_types::NodeId;
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, time::Duration};
 use tokio::{
     sync::Notify,
     time::{Instant, timeout_at},
@@ -119,7 +120,7 @@ impl Leases {
 
     /// This node has got a lease that it asked for at `asked_at`, with a confirmed read index.
     pub fn hold(&self, grantor: Grantor, asked_at: Duration, index: u64) {
-        *lock(&self.held) = Some(Held {
+        *self.held.lock() = Some(Held {
             grantor,
             asked_at,
             index,
@@ -129,11 +130,11 @@ impl Leases {
 
     /// What a call has to have applied, if this node holds a lease by `clock`.
     pub fn read(&self, clock: impl FnOnce() -> Duration) -> Option<LeasedRead> {
-        let mut held = lock(&self.held);
+        let mut held = self.held.lock();
         let held = held.as_mut()?;
         let known = match held.grantor {
             Grantor::Leader => self.log.index().last().map_or(0, |last| last.index),
-            Grantor::Itself(leader) => lock(&self.granted).released_by(leader)?,
+            Grantor::Itself(leader) => self.granted.lock().released_by(leader)?,
         };
         // After the look at the log, which a later leader may cut once the lease is over.
         let age = clock().saturating_sub(held.asked_at);
@@ -150,23 +151,23 @@ impl Leases {
 
     /// What a lease would be that this node grants itself now.
     pub fn itself(&self) -> Grantor {
-        Grantor::Itself(lock(&self.granted).leader)
+        Grantor::Itself(self.granted.lock().leader)
     }
 
     /// From now on entries wait for a follower. The lease is its own once a majority has confirmed
     /// this leader afterwards. False when it gets none.
     pub fn grant(&self, node: NodeId) -> bool {
-        lock(&self.granted).grant(node, Instant::now(), self.end())
+        self.granted.lock().grant(node, Instant::now(), self.end())
     }
 
     /// A follower has asked for a read index, or handed in a change.
     pub fn note_call(&self, node: NodeId) {
-        lock(&self.calls).insert(node, Instant::now());
+        self.calls.lock().insert(node, Instant::now());
     }
 
     /// True for a follower where calls may wait to hear that an entry is committed.
     pub fn is_called(&self, node: NodeId) -> bool {
-        let calls = lock(&self.calls);
+        let calls = self.calls.lock();
         calls.get(&node).is_some_and(|at| at.elapsed() < CALLED)
     }
 
@@ -183,12 +184,12 @@ impl Leases {
             return;
         };
         let leader = vote.leader_id;
-        lock(&self.granted).note(leader, node, index, self.end());
+        self.granted.lock().note(leader, node, index, self.end());
         self.progress.notify_waiters();
         loop {
             // Before the look: what happens after it is not missed.
             let progress = self.progress.notified();
-            let waits = lock(&self.granted).release(leader, index, Instant::now());
+            let waits = self.granted.lock().release(leader, index, Instant::now());
             let Some(until) = waits else { return };
             let _ = timeout_at(until, progress).await;
         }

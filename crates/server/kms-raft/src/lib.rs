@@ -20,7 +20,6 @@ mod history_mark;
 mod leases;
 mod level_mark;
 mod log_store;
-mod mutex;
 mod offline;
 mod peer_format;
 mod position;

@@ -4,16 +4,16 @@
 //! Both are in the log, beside vote and entries: they are as durable as these, and cost a group's
 //! fsync at most. Decides nothing: kms-node asks, compares and draws the conclusions.
 
-use crate::mutex::lock;
 use crate::position::{Boot, NodeIncarnation, NodePosition, PeerNodePosition, acknowledged};
 use crate::segment_log::{LogError, SegmentLog};
 use crate::{AppendResponse, HistoryMark, LogId, NodeHistory, Peer, Vote};
 use kms_os::write_monitor::WriteState;
 use kms_types::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::{sync::watch, time::Instant};
 
@@ -64,7 +64,7 @@ impl NodePositions {
     }
 
     fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, PeerNodePosition>> {
-        lock(&self.peers)
+        self.peers.lock()
     }
 
     /// How far this node is, as far as its disk holds it. What is only queued for the disk does not

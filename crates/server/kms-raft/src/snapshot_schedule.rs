@@ -1,12 +1,9 @@
 //! Moves snapshots away from the times at which openraft asks for them: later on a busy node, and
 //! earlier for an operator (docs/adr/0002-storage.md).
 
-use crate::{Applied, Raft, mutex::lock};
-use std::{
-    mem,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use crate::{Applied, Raft};
+use parking_lot::Mutex;
+use std::{mem, sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, oneshot, watch},
     time::{Instant, sleep, timeout},
@@ -70,7 +67,7 @@ impl SnapshotSchedule {
     /// Starts a snapshot even if none is due. Waits while an earlier one is being written.
     pub async fn start_now(&self, raft: &Raft) -> Result<(), SnapshotRefusal> {
         let (requester, mut started) = oneshot::channel();
-        lock(&self.0.plan).requesters.push(requester);
+        self.0.plan.lock().requesters.push(requester);
         loop {
             // openraft ignores this while it builds a snapshot.
             let triggered = raft.trigger().snapshot().await;
@@ -95,7 +92,7 @@ impl SnapshotSchedule {
 
     /// `is_due` says whether enough has changed since the last snapshot.
     pub(crate) fn decide(&self, is_due: bool) -> SnapshotDecision {
-        let mut plan = lock(&self.0.plan);
+        let mut plan = self.0.plan.lock();
         plan.requesters.retain(|requester| !requester.is_closed());
         let is_requested = !plan.requesters.is_empty();
         plan.is_postponed = is_due && !is_requested && plan.is_pausing();
@@ -111,31 +108,31 @@ impl SnapshotSchedule {
     /// Starts the pause after a snapshot that took `duration`.
     pub(crate) fn pause_after(&self, duration: Duration) {
         let pause = duration.saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE);
-        lock(&self.0.plan).pause_ends = Some(Instant::now() + pause);
+        self.0.plan.lock().pause_ends = Some(Instant::now() + pause);
     }
 
     pub(crate) fn allow_postponing(&self) {
-        lock(&self.0.plan).may_postpone = true;
+        self.0.plan.lock().may_postpone = true;
     }
 
     pub(crate) fn is_pausing(&self) -> bool {
-        lock(&self.0.plan).is_pausing()
+        self.0.plan.lock().is_pausing()
     }
 
     pub(crate) fn end_pause(&self) {
-        lock(&self.0.plan).pause_ends = None;
+        self.0.plan.lock().pause_ends = None;
     }
 
     /// Completes when a postponed snapshot should be taken, and ends the pause.
     async fn until_resumed(&self, applied_index: impl Fn() -> u64) {
         loop {
-            if !lock(&self.0.plan).is_postponed {
+            if !self.0.plan.lock().is_postponed {
                 self.0.postponed.notified().await;
             }
             let before = applied_index();
             sleep(POLL_INTERVAL).await;
             let is_busy = applied_index().saturating_sub(before) >= MIN_BUSY_ENTRIES;
-            let mut plan = lock(&self.0.plan);
+            let mut plan = self.0.plan.lock();
             if plan.is_postponed && !(is_busy && plan.is_pausing()) {
                 plan.pause_ends = None;
                 return;
@@ -184,7 +181,7 @@ mod tests {
             let schedule = paused_after(1_000);
             assert!(!is_taken(&schedule, is_due));
             let (requester, _started) = oneshot::channel();
-            lock(&schedule.0.plan).requesters.push(requester);
+            schedule.0.plan.lock().requesters.push(requester);
             assert!(is_taken(&schedule, is_due));
             let resumed = timeout(MAX_PAUSE * 2, schedule.until_resumed(|| 0));
             assert!(resumed.await.is_err());

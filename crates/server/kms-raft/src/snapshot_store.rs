@@ -8,15 +8,15 @@ use crate::SnapshotFile;
 use crate::applied::{Applied, AppliedMark};
 use crate::disk::{Appender, Disk, Reader};
 use crate::level_mark::LevelMark;
-use crate::mutex::lock;
 use crate::rules;
 use crate::segment_log::Coverage;
 use crate::snapshot_file::{Doubt, Origin};
 use crate::snapshot_format::{self, Header, SnapshotError};
+use parking_lot::Mutex;
 use std::io::{self, BufReader, BufWriter};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -223,7 +223,7 @@ impl SnapshotStore {
 
     fn trust(&self, path: &Path) -> Doubt {
         let doubt = Doubt::default();
-        *lock(&self.sound) = Some(Sound {
+        *self.sound.lock() = Some(Sound {
             path: path.to_owned(),
             at: Instant::now(),
             doubt: doubt.clone(),
@@ -232,7 +232,7 @@ impl SnapshotStore {
     }
 
     fn trusted(&self, path: &Path) -> Option<Doubt> {
-        let sound = lock(&self.sound);
+        let sound = self.sound.lock();
         let sound = sound.as_ref().filter(|sound| sound.path == path)?;
         let is_trusted = !sound.doubt.is_raised() || sound.at.elapsed() < TRUSTED_FOR;
         is_trusted.then(|| sound.doubt.clone())

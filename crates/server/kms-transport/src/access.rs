@@ -21,9 +21,10 @@ use kms_crypto::KeyPin;
 use kms_pki::TlsPeer;
 use kms_raft::NodeHistory;
 use kms_types::{Incarnation, NodeId, Region};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{sync::watch, time::Instant};
@@ -168,10 +169,7 @@ impl AccessCheck {
 
     /// Whether a removed Region may say something again.
     fn is_due(&self, region: &Region, is_query: bool) -> bool {
-        let mut calls = self
-            .removed_calls
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.removed_calls.lock();
         calls.retain(|_, (since, _)| since.elapsed() < REMOVED_REGION_PAUSE);
         let (_, count) = calls
             .entry((region.clone(), is_query))

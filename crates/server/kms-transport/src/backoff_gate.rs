@@ -4,7 +4,7 @@
 //! follower took 93 % of the leader's CPU. Holds no timer and reads no clock; the caller passes the
 //! instant.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
 const FIRST: Duration = Duration::from_millis(50);
@@ -57,7 +57,7 @@ impl BackoffGate {
     }
 
     fn with<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        change(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.state.lock())
     }
 }
 

@@ -6,12 +6,13 @@
 use crate::caller::Caller;
 use futures::task::AtomicWaker;
 use kms_pki::TlsPeerError;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     io,
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll},
@@ -74,14 +75,10 @@ struct Open {
 pub(crate) struct Connections(Arc<Mutex<Open>>);
 
 impl Connections {
-    fn open(&self) -> MutexGuard<'_, Open> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes a connection in until it is dropped.
     pub(crate) fn watch(&self, stream: TcpStream) -> Connection {
         let state = Arc::<ConnectionState>::default();
-        let mut open = self.open();
+        let mut open = self.0.lock();
         let number = open.next;
         open.next += 1;
         open.states.insert(number, state.clone());
@@ -96,7 +93,7 @@ impl Connections {
     /// Ends every connection whose caller is known and not welcome any more, calls under way
     /// included.
     pub(crate) fn retain(&self, is_welcome: impl Fn(&Caller) -> bool) {
-        for state in self.open().states.values() {
+        for state in self.0.lock().states.values() {
             if let Some(Ok(caller)) = state.caller.get()
                 && state.was_welcome.load(Ordering::Acquire)
                 && !is_welcome(caller)
@@ -120,7 +117,7 @@ pub(crate) struct Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.all.open().states.remove(&self.number);
+        self.all.0.lock().states.remove(&self.number);
     }
 }
 
@@ -224,6 +221,6 @@ mod tests {
         assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
         let still = timeout(Duration::from_millis(50), stays.read_u8()).await;
         assert!(still.is_err(), "it waits for its caller");
-        assert_eq!(all.open().states.len(), 1, "what is closed is forgotten");
+        assert_eq!(all.0.lock().states.len(), 1, "what is closed is forgotten");
     }
 }

@@ -2,10 +2,8 @@
 //! open keep theirs.
 
 use kms_pki::{TlsError, TlsIdentity};
-use std::{
-    fmt,
-    sync::{Arc, PoisonError, RwLock},
-};
+use parking_lot::RwLock;
+use std::{fmt, sync::Arc};
 
 /// A certificate that can be renewed; clones share it.
 #[derive(Clone)]
@@ -35,10 +33,7 @@ impl From<TlsIdentity> for CurrentTls {
 impl CurrentTls {
     /// The certificate of new connections.
     pub fn now(&self) -> Arc<TlsIdentity> {
-        self.0
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.read().clone()
     }
 
     /// Takes a renewed certificate: for the same node, and for the same key, by which its Region
@@ -49,7 +44,7 @@ impl CurrentTls {
             return Ok(Renewed::Unchanged);
         }
         next.check_renews(&own)?;
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(next);
+        *self.0.write() = Arc::new(next);
         Ok(Renewed::Changed)
     }
 }

@@ -12,9 +12,10 @@ use crate::{
 use kms_pki::{TlsIdentity, tls_peer::node_name};
 use kms_raft::NodeHistory;
 use kms_types::{Incarnation, NodeId, Region};
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tonic::{Response, Status};
@@ -66,7 +67,7 @@ impl PeerLinks {
     /// The connection to a node. The node's certificate must carry its number: an address that
     /// another node took over is not mistaken for it.
     pub(crate) fn link(&self, node: NodeId, address: &str, lane: Lane) -> Arc<Link> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         // By address as well: a node that was added again elsewhere is not called where it was.
         let key = (node, address.to_owned(), lane);
         let name = || node_name(&self.region, node);
@@ -76,7 +77,7 @@ impl PeerLinks {
 
     /// A node that could not be reached is back: it is called again at once.
     pub(crate) fn came_back(&self, node: NodeId) {
-        let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let links = self.links.lock();
         links
             .iter()
             .filter(|((to, _, _), _)| *to == node)
@@ -125,7 +126,7 @@ impl Link {
     /// Calls that are under way end on the connection that they have.
     fn channel(&self) -> Result<PeerChannel, CallError> {
         let tls = self.dialer.identity();
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         let known = open.take().filter(|open| Arc::ptr_eq(&open.tls, &tls));
         let current = known.unwrap_or_else(|| {
             let channel = self.dialer.channel(&tls, &self.address, &self.name);

@@ -21,10 +21,11 @@ use futures::{
 };
 use kms_pki::tls_peer::region_name;
 use kms_types::{Incarnation, NodeId, Region};
+use parking_lot::RwLock;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, PoisonError, RwLock,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
 };
@@ -86,7 +87,7 @@ impl TonicRegionLink {
     /// Other Regions, or other addresses of theirs, from now on. Connections to unchanged Regions
     /// stay.
     pub fn set_peers(&self, peers: BTreeMap<Region, Vec<String>>) {
-        let mut known = self.peers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.peers.write();
         let kept = |region: &Region, addresses: &[String]| {
             known
                 .get(region)
@@ -175,14 +176,14 @@ impl TonicRegionLink {
     }
 
     fn peer(&self, region: &Region) -> Result<Arc<PeerRegion>, LinkError> {
-        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.read();
         let peer = peers.get(region).cloned();
         peer.ok_or_else(|| LinkError::UnknownRegion(region.clone()))
     }
 
     /// Returns the Regions that have addresses.
     pub fn regions(&self) -> Vec<Region> {
-        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.read();
         peers.keys().cloned().collect()
     }
 

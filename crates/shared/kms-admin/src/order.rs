@@ -11,15 +11,13 @@ use kms_pki::{
 };
 use kms_region::{Order, OrderAuthority};
 use kms_state::{OperatorKey, SignedOrder, TrustRoot};
+use parking_lot::RwLock;
 use rustls::{
     crypto::aws_lc_rs,
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
     sign::SigningKey,
 };
-use std::{
-    sync::{Arc, PoisonError, RwLock},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 /// In front of what is signed, so that the signature means nothing in a TLS handshake.
 const CONTEXT: &[u8] = b"meridian/v1/operator-order\0";
@@ -80,18 +78,12 @@ impl OperatorOrders {
 
     /// Replaces the configured authorities.
     pub fn reload(&self, authorities: &str) {
-        *self
-            .configured
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = authorities.to_owned();
+        *self.configured.write() = authorities.to_owned();
     }
 
     /// Returns the configured and the ordered authorities that are not retired, in PEM.
     pub fn current_authorities(&self, root: Option<&TrustRoot>) -> String {
-        let configured = self
-            .configured
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let configured = self.configured.read();
         let Some(root) = root else {
             return configured.clone();
         };

@@ -5,12 +5,8 @@ use http::{HeaderValue, Request};
 use kms_os::error::explain;
 use kms_sigv4::{SigningContext, sign_request};
 use kms_types::Timestamp;
-use std::{
-    collections::VecDeque,
-    io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep_until};
 use zeroize::Zeroizing;
 
@@ -117,7 +113,15 @@ impl Credentials {
     pub async fn with_id(&self, id: &str, now: Timestamp) -> Option<AccessKeys> {
         let arrived = Instant::now();
         let is_it = |keys: &AccessKeys| keys.access_key_id == id;
-        let remembered = || self.0.cache().keys.iter().find(|keys| is_it(keys)).cloned();
+        let remembered = || {
+            self.0
+                .cache
+                .lock()
+                .keys
+                .iter()
+                .find(|keys| is_it(keys))
+                .cloned()
+        };
         self.cached(now, Freshness::EndedSince(arrived));
         if let Some(keys) = remembered() {
             return Some(keys);
@@ -131,7 +135,7 @@ impl Credentials {
             Err(error) => tracing::warn!(error = explain(&error), "cannot read the AWS profiles"),
         }
         let may_be_new = {
-            let cache = self.0.cache();
+            let cache = self.0.cache.lock();
             cache.is_shared || cache.keys.is_empty()
         };
         if may_be_new && let Err(error) = self.look_up(now, Freshness::StartedSince(arrived)).await
@@ -143,7 +147,7 @@ impl Credentials {
 
     /// Returns the newest key unless it has expired, and starts its renewal if that is due.
     fn cached(&self, now: Timestamp, freshness: Freshness) -> Option<AccessKeys> {
-        let mut cache = self.0.cache();
+        let mut cache = self.0.cache.lock();
         let is_valid = |keys: &&AccessKeys| keys.expires_at.is_none_or(|end| end > now);
         let keys = cache.keys.front().filter(is_valid)?.clone();
         if now >= cache.renew_at {
@@ -208,7 +212,7 @@ impl Shared {
 
     fn remember(&self, found: chain::Found, now: Timestamp) -> AccessKeys {
         let chain::Found { keys, is_shared } = found;
-        let mut cache = self.cache();
+        let mut cache = self.cache.lock();
         let due_ms = match keys.expires_at {
             Some(end) => end.as_millis().saturating_sub(RENEW_BEFORE_MS),
             None => now.plus_millis(REREAD_MS).as_millis(),
@@ -221,10 +225,6 @@ impl Shared {
         cache.keys.push_front(keys.clone());
         cache.keys.truncate(MAX_KEYS);
         keys
-    }
-
-    fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -10,12 +10,8 @@ use hyper_util::{
 };
 use kms_os::{error::explain, file::read_text_file};
 use kms_pki::api_tls::client_config;
-use std::{
-    error::Error,
-    fmt, io, iter,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{error::Error, fmt, io, iter, sync::Arc, time::Duration};
 use tokio::time::timeout;
 use tokio_rustls::rustls::ClientConfig;
 
@@ -123,18 +119,14 @@ impl Endpoint {
             let headers = request.headers_mut();
             headers.insert(header::PROXY_AUTHORIZATION, credentials.clone());
         }
-        let response = self.pool().request(request);
+        let response = self.pool.lock().request(request);
         let response = timeout(RESPONSE_TIMEOUT, response).await?;
         response.map_err(|error| flatten(error.source().unwrap_or(&error)))
     }
 
     /// Makes later requests use new connections.
     pub fn drop_connections(&self) {
-        *self.pool() = new_pool(&self.connector);
-    }
-
-    fn pool(&self) -> MutexGuard<'_, Pool> {
-        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.pool.lock() = new_pool(&self.connector);
     }
 }
 

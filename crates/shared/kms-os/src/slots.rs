@@ -4,12 +4,13 @@
 //! An SDK keeps connections for its next calls. They are as silent as a stranger's, and what tells
 //! them apart is that somebody vouched for a request on them.
 
+use parking_lot::Mutex;
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
     net::{IpAddr, Ipv6Addr, SocketAddr},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -116,20 +117,16 @@ impl Slots {
 struct Unverified(Mutex<BTreeMap<IpAddr, BTreeMap<u64, Arc<Notify>>>>);
 
 impl Unverified {
-    fn networks(&self) -> MutexGuard<'_, BTreeMap<IpAddr, BTreeMap<u64, Arc<Notify>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn add(&self, network: IpAddr, number: u64) -> Arc<Notify> {
         let closed = Arc::new(Notify::new());
-        let mut networks = self.networks();
+        let mut networks = self.0.lock();
         let connections = networks.entry(network).or_default();
         connections.insert(number, closed.clone());
         closed
     }
 
     fn remove(&self, network: IpAddr, number: u64) {
-        let mut networks = self.networks();
+        let mut networks = self.0.lock();
         if let Some(connections) = networks.get_mut(&network) {
             connections.remove(&number);
             if connections.is_empty() {
@@ -141,7 +138,7 @@ impl Unverified {
     /// The oldest of the network with most of them. A new client is about to send its first
     /// request; who has been silent for longest is least likely to.
     fn close_one(&self) -> Option<IpAddr> {
-        let mut networks = self.networks();
+        let mut networks = self.0.lock();
         let oldest = |connections: &BTreeMap<u64, _>| connections.keys().next().copied();
         let network = networks
             .iter()
@@ -206,7 +203,7 @@ impl Slot {
 
     /// A request is under way until the answer is dropped.
     pub fn begin(&self) -> UnderWay<'_> {
-        self.usage().under_way += 1;
+        self.usage.lock().under_way += 1;
         UnderWay(self)
     }
 
@@ -215,7 +212,7 @@ impl Slot {
     pub async fn unused(&self, limit: impl Fn() -> Duration, from: Instant) {
         loop {
             let now = Instant::now();
-            let usage = *self.usage();
+            let usage = *self.usage.lock();
             let since = if usage.under_way > 0 {
                 now
             } else {
@@ -227,10 +224,6 @@ impl Slot {
             }
             sleep_until(until).await;
         }
-    }
-
-    fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -247,7 +240,7 @@ pub struct UnderWay<'a>(&'a Slot);
 
 impl Drop for UnderWay<'_> {
     fn drop(&mut self) {
-        let mut usage = self.0.usage();
+        let mut usage = self.0.usage.lock();
         usage.under_way -= 1;
         usage.since = Instant::now();
     }
@@ -303,7 +296,7 @@ mod tests {
                 slot.verified();
             }
         }
-        assert!(slots.unverified.networks().is_empty());
+        assert!(slots.unverified.0.lock().is_empty());
         assert_eq!(slots.free.available_permits(), 8);
     }
 

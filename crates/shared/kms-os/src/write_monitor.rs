@@ -1,13 +1,11 @@
 //! Observes a log's durable writes, so that other threads can see a slow, hung or lost disk.
 
+use parking_lot::Mutex;
 use std::{
     fs, io,
     os::unix::fs::MetadataExt,
     path::Path,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
     thread,
     time::Duration,
 };
@@ -73,7 +71,7 @@ impl WriteMonitor {
     /// Marks the start of a write, and blocks for the delay of [`inject_delay`].
     pub fn begin(&self) {
         let began = Instant::now();
-        self.writes().began = Some(began);
+        self.0.lock().began = Some(began);
         loop {
             let delay = Duration::from_millis(INJECTED_DELAY_MS.load(Relaxed));
             match delay.saturating_sub(began.elapsed()) {
@@ -85,7 +83,7 @@ impl WriteMonitor {
 
     /// Marks its end. Must precede the acknowledgement, whose receiver checks for a fault.
     pub fn end(&self, fault: Option<WriteFault>) {
-        let mut writes = self.writes();
+        let mut writes = self.0.lock();
         writes.latency = writes
             .began
             .take()
@@ -96,7 +94,7 @@ impl WriteMonitor {
 
     /// Never waits for the disk.
     pub fn state(&self) -> WriteState {
-        let writes = self.writes();
+        let writes = self.0.lock();
         let busy_for = writes.began.map(|at| at.elapsed());
         let latency = writes.latency.max(busy_for.unwrap_or_default());
         let stall = (latency > STALL_THRESHOLD).then_some(WriteFault::Stalled(latency));
@@ -109,10 +107,6 @@ impl WriteMonitor {
             },
             fault: writes.fault.or(stall),
         }
-    }
-
-    fn writes(&self) -> MutexGuard<'_, Writes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,6 +5,7 @@
 //! Deliberately absent: who calls. A client certificate may be asked for to open a connection;
 //! SigV4 alone says whose request it is.
 
+use parking_lot::{Mutex, RwLock};
 use rustls::{
     CipherSuite, ClientConfig, ConfigBuilder, NamedGroup, ProtocolVersion, RootCertStore,
     ServerConfig, ServerConnection,
@@ -18,7 +19,7 @@ use sha2::{Digest, Sha256};
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError, RwLock},
+    sync::Arc,
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -108,12 +109,12 @@ impl ApiTls {
     pub async fn reload(&self) -> Result<Reloaded, ApiTlsError> {
         let contents = Contents::read(&self.files).await?;
         let hash = contents.hash();
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         if *seen == hash {
             return Ok(Reloaded::Unchanged);
         }
         let config = Arc::new(contents.config(&self.files)?);
-        *self.served.write().unwrap_or_else(PoisonError::into_inner) = config;
+        *self.served.write() = config;
         *seen = hash;
         Ok(Reloaded::Changed)
     }
@@ -125,7 +126,7 @@ impl ApiTls {
 
     fn served(&self) -> Arc<ServerConfig> {
         let served = self.served.read();
-        served.unwrap_or_else(PoisonError::into_inner).clone()
+        served.clone()
     }
 
     /// Whether the port serves HTTP without TLS as well.

@@ -3,7 +3,8 @@
 use kms_crypto::sigv4::{RequestKey, SigningSecret};
 use kms_sigv4::scope::Scope;
 use kms_types::Timestamp;
-use std::{borrow::Cow, collections::HashMap, sync::Mutex};
+use parking_lot::Mutex;
+use std::{borrow::Cow, collections::HashMap};
 
 /// Most derived keys kept; beyond it the cache starts afresh.
 const CAPACITY: usize = 1024;
@@ -42,10 +43,7 @@ impl SigningKeyCache {
             secret: secret.clone(),
             key: key.clone(),
         };
-        let mut keys = self
-            .0
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut keys = self.0.lock();
         if keys.len() >= CAPACITY {
             keys.clear();
         }
@@ -55,11 +53,7 @@ impl SigningKeyCache {
     }
 
     fn lookup(&self, name: &Name<'_>, secret: &SigningSecret) -> Option<RequestKey> {
-        // A panic cannot leave an entry half-written, so a poisoned map is as good as before.
-        let keys = self
-            .0
-            .lock()
-            .unwrap_or_else(|poisoned| poisoned.into_inner());
+        let keys = self.0.lock();
         let cached = keys.get(name)?;
         cached.secret.is(secret).then(|| cached.key.clone())
     }
@@ -106,6 +100,6 @@ mod tests {
         for n in 0..CAPACITY + 10 {
             let _ = cache.key("AK", &secret, &scope(&n.to_string()), AT);
         }
-        assert!(cache.0.lock().unwrap().len() <= CAPACITY);
+        assert!(cache.0.lock().len() <= CAPACITY);
     }
 }

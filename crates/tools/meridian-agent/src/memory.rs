@@ -6,12 +6,13 @@ use kms_os::{
     file::{private_dir, read_text_file, replace_private},
 };
 use kms_types::Region;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{sync::Notify, task::spawn_blocking, time::sleep};
@@ -71,14 +72,14 @@ impl RegionMemory {
     }
 
     pub(crate) fn aliases(&self) -> MutexGuard<'_, Aliases> {
-        self.aliases.lock().unwrap_or_else(PoisonError::into_inner)
+        self.aliases.lock()
     }
 
     pub(crate) fn save(&self) -> Result<(), FileError> {
         let Some(path) = &self.path else {
             return Ok(());
         };
-        let path = path.lock().unwrap_or_else(PoisonError::into_inner);
+        let path = path.lock();
         let aliases = self.aliases().learned();
         let file = StateFile {
             version: FILE_VERSION,

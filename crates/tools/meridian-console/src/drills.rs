@@ -1,13 +1,14 @@
 //! Drills: `meridian drill run` on this deployment, its lines as they come, and the reports of all
 //! runs, where the command keeps them.
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
 use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     process::Stdio,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::{
@@ -188,7 +189,7 @@ impl Drills {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Run>> {
-        self.run.lock().unwrap_or_else(PoisonError::into_inner)
+        self.run.lock()
     }
 }
 

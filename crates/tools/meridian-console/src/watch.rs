@@ -2,9 +2,10 @@
 //! console that nobody has open costs nothing and writes no audit record.
 
 use kms_types::Region;
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::{
@@ -133,7 +134,7 @@ impl Watch {
 
     /// Notes that a page shows this key, so that it is refreshed before the others.
     pub(crate) fn prioritize(&self, id: &str) {
-        let shown = &mut self.seen().shown;
+        let shown = &mut self.seen.lock().shown;
         shown.retain(|other| other != id);
         shown.insert(0, id.to_owned());
         shown.truncate(MAX_SHOWN_KEYS);
@@ -142,7 +143,7 @@ impl Watch {
     /// Something was done, and what is known is old.
     pub(crate) async fn after_a_change(&self) {
         {
-            let mut seen = self.seen();
+            let mut seen = self.seen.lock();
             seen.change = Some(Instant::now());
             seen.view = None;
             seen.keys = None;
@@ -159,7 +160,7 @@ impl Watch {
             seen.is_none_or(|at| !is_followed && at.elapsed() > age)
         };
         let (view, keys) = {
-            let seen = self.seen();
+            let seen = self.seen.lock();
             (old(seen.view, FRESH), old(seen.keys, KEYS_EVERY))
         };
         if view {
@@ -204,7 +205,7 @@ impl Watch {
             let begin = Instant::now();
             // A Region that went or came back changes what its keys can do.
             let is_other = std::mem::replace(&mut lost, self.lost()) != self.lost();
-            let change = self.seen().change;
+            let change = self.seen.lock().change;
             let is_busy = change.is_some_and(|at| at.elapsed() < SETTLING);
             let before = self.lock().keys.clone();
             let batches = before.all.len().div_ceil(DESCRIBE_BATCH).max(1) as u32;
@@ -234,7 +235,7 @@ impl Watch {
 
     async fn read_view(&self) {
         let view = self.deployment.view().await;
-        self.seen().view = Some(Instant::now());
+        self.seen.lock().view = Some(Instant::now());
         let mut now = self.lock();
         match view {
             Ok(view) => {
@@ -263,9 +264,9 @@ impl Watch {
             (data_regions(&now.view), now.keys.clone())
         };
         let started = Some(Instant::now());
-        let shown = self.seen().shown.clone();
+        let shown = self.seen.lock().shown.clone();
         let keys = Keys::read(&self.caller, &regions, &before, look, &shown).await;
-        let mut seen = self.seen();
+        let mut seen = self.seen.lock();
         // A slow refresh must not undo a later one, which may have found a new key.
         if seen.keys_started > started {
             return;
@@ -342,11 +343,7 @@ impl Watch {
     }
 
     fn lock(&self) -> MutexGuard<'_, Now> {
-        self.now.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.now.lock()
     }
 }
 

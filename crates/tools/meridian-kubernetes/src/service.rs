@@ -1,13 +1,10 @@
 //! Answers for the API server. When it asks how the plugin is, the plugin tries.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Response, Status, async_trait};
 use zeroize::Zeroizing;
@@ -135,7 +132,9 @@ impl Plugin {
         }
         // Keys whose material is imported, or lies elsewhere, may not name it.
         let material = key.current_key_material_id.unwrap_or_else(|| "1".into());
-        lock(&self.0.key_ids)
+        self.0
+            .key_ids
+            .lock()
             .see(regions.key(), &material)
             .map_err(|error| error.to_string())
     }
@@ -149,10 +148,10 @@ impl Plugin {
             probe,
             ..
         } = &*self.0;
-        let previous = lock(probe).clone();
+        let previous = probe.lock().clone();
         let encrypt = async {
             let ciphertext = self.seal(PROBE).await?;
-            *lock(probe) = Some(ciphertext.clone());
+            *probe.lock() = Some(ciphertext.clone());
             Ok::<_, RequestError>(ciphertext)
         };
         let Some(previous) = previous else {
@@ -192,7 +191,9 @@ impl Plugin {
     }
 
     fn key_id(&self) -> String {
-        lock(&self.0.key_ids)
+        self.0
+            .key_ids
+            .lock()
             .current()
             .unwrap_or_default()
             .to_owned()
@@ -212,11 +213,6 @@ fn status(error: &RequestError) -> Status {
         true => Status::unavailable(said(error)),
         false => Status::failed_precondition(said(error)),
     }
-}
-
-/// What is in there is replaced whole, so that it is right after a panic, too.
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[async_trait]

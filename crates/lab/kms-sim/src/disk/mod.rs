@@ -15,9 +15,10 @@ mod states;
 
 use crate::draw::Draw;
 use kms_raft::StateBatch;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// A disk; clones share it. It outlives the processes that use it.
@@ -107,7 +108,7 @@ impl SimDisk {
     }
 
     fn medium(&self) -> MutexGuard<'_, Medium> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The process that used the disk is ending: what its remains still do has no effect.

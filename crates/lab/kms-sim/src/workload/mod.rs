@@ -18,10 +18,11 @@ use kms_engine::simulation::SimulatedNode;
 use kms_ops::{Call, Error, Response};
 use kms_state::{State, invariants};
 use kms_types::{GrantId, KeyId, KeyState, MaterialId, Region, Timestamp};
+use parking_lot::Mutex;
 use requests::OWNER;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Ciphertexts that are remembered to be opened again, few enough to open all of them in every
 /// Region at the end. Later ones take the place of random earlier ones, so that each is as likely
@@ -328,10 +329,7 @@ impl Workload {
         let dated = Timestamp::from_millis(deployment.world.calendar_ms());
         let spawned = host.spawn(|node: SimulatedNode| async move {
             let answer = node.call(&order, dated).await;
-            answers
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert(call, answer);
+            answers.lock().insert(call, answer);
         });
         self.counts.made += 1;
         spawned.then(|| Busy {
@@ -352,11 +350,7 @@ impl Workload {
         step: u64,
         ended: &mut Vec<(String, Option<Fact>)>,
     ) -> Option<Busy> {
-        let answer = self
-            .answers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .remove(&busy.call);
+        let answer = self.answers.lock().remove(&busy.call);
         let host = deployment.hosts.get(&busy.at)?;
         // A process that failed answers nobody, and one that ended neither.
         let is_alive = host.is_up() && host.life() == busy.life && !host.has_failed();

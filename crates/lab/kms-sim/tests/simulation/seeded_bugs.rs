@@ -7,7 +7,8 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "helpers of tests")]
 
 use kms_sim::{Bug, Clients, Fault, Options, Shape, Show, run};
-use std::{collections::BTreeSet, sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, time::Duration};
 
 /// Most seeds until a bug is found. The first one that the table names usually does.
 const MOST_SEEDS: u64 = 6;
@@ -152,7 +153,7 @@ fn assert_found(name: &str, first: u64, how: Options) {
 /// Several bugs are found by one seed, and a seed is the same run each time: the first makes it.
 fn assert_good(options: Options) {
     static BEGUN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    let is_first = BEGUN.lock().unwrap().insert(format!("{options:?}"));
+    let is_first = BEGUN.lock().insert(format!("{options:?}"));
     if is_first {
         assert_eq!(run(options).violation, None, "without a bug: {options:?}");
     }

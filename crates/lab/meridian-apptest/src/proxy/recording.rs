@@ -7,14 +7,13 @@ use meridian_local::{
     call_fault::{Asked, CallFault, CallFaults},
     fault_meter::FaultMeter,
 };
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Mutex,
     time::{Duration, Instant},
 };
 
 use super::{
-    lock,
     pages::RestOfList,
     rare::{PreparedResponse, RareResponse},
 };
@@ -120,7 +119,7 @@ impl<'a> OpenCall<'a> {
         let agent = headers.get("user-agent").and_then(|it| it.to_str().ok());
         call.user_agent = agent.unwrap_or_default().to_lowercase();
         call.invocation = headers.get("amz-sdk-invocation-id").map(hash);
-        let mut seen = lock(recording);
+        let mut seen = recording.lock();
         call.at = seen.note_activity();
         let fault = seen.fault_of(&call);
         call.is_faulted |= fault.is_some();
@@ -132,13 +131,13 @@ impl<'a> OpenCall<'a> {
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut Call)) {
-        lock(self.recording).calls.get_mut(self.index).map(change);
+        self.recording.lock().calls.get_mut(self.index).map(change);
     }
 
     /// Notes the first failure, and waits until files that are written after it have a later time.
     pub(super) async fn mark_failure(&self) {
         let now_ms = now().as_millis();
-        if *lock(self.recording).failed_at_ms.get_or_insert(now_ms) == now_ms {
+        if *self.recording.lock().failed_at_ms.get_or_insert(now_ms) == now_ms {
             tokio::time::sleep(FILE_TIME_MARGIN).await;
         }
     }
@@ -146,7 +145,7 @@ impl<'a> OpenCall<'a> {
 
 impl Drop for OpenCall<'_> {
     fn drop(&mut self) {
-        let now = lock(self.recording).note_activity();
+        let now = self.recording.lock().note_activity();
         self.update(|call| call.ended = Some(now));
     }
 }

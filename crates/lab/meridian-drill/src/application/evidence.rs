@@ -5,10 +5,11 @@ use meridian_local::{
     key_use::may_write,
     recording::{RecordedRequest, RequestResult},
 };
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use super::{
@@ -203,7 +204,7 @@ impl GatewayEvidence {
 impl SharedEvidence {
     /// Gives access to it.
     pub fn lock(&self) -> MutexGuard<'_, GatewayEvidence> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,12 +3,10 @@
 use http::StatusCode;
 use kms_os::{span::whole_ms, staleness::Staleness, system::now};
 use kms_types::{Entropy, Region};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     future::Future,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -82,7 +80,7 @@ impl Entry {
 
 impl CallFaults {
     fn entries(&self) -> MutexGuard<'_, Vec<Entry>> {
-        let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.entries.lock();
         entries.retain(Entry::is_active);
         self.has_any.store(!entries.is_empty(), Relaxed);
         entries

@@ -11,10 +11,8 @@ use bytes::Bytes;
 use http::{Method, Request, Uri};
 use kms_types::{AccountId, Region};
 use meridian_services::{Destination, Leniency, Placeholders, is_issued_key};
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Gateway, pool::RegionPool, refusal::Refusal, route};
 use crate::{conventions::key_ids, error::Error, layout::DataDir};
@@ -70,11 +68,11 @@ impl Emulation {
     }
 
     pub(crate) fn set_stopped_regions(&self, regions: BTreeSet<Region>) {
-        *lock(&self.stopped_regions) = regions;
+        *self.stopped_regions.lock() = regions;
     }
 
     pub(crate) fn forget_administrators(&self) {
-        lock(&self.administrators).clear();
+        self.administrators.lock().clear();
     }
 
     /// Returns a KMS request with UUIDs for its words, and without the endpoint's path.
@@ -135,7 +133,7 @@ impl Gateway {
         let placeholders = head.extensions.get::<Arc<Placeholders>>();
         if placeholders.is_some_and(|it| it.leniency == Leniency::Pinned) {
             let pinned = emulation.local_kms.region.clone();
-            let mut signed = lock(&emulation.signed_regions);
+            let mut signed = emulation.signed_regions.lock();
             let has_room = signed.len() < MAX_SIGNED_REGIONS;
             signed.extend(signed_region.clone().filter(|_| has_room));
             if let Some(down) = signed
@@ -159,7 +157,7 @@ impl Gateway {
     fn seems_lost(&self, emulation: &Emulation, region: &Region, pinned: &Region) -> bool {
         let is_starting = self.traffic.try_read().is_err()
             || self.on_demand.get().is_some_and(|it| it.is_adding(region));
-        let is_down = lock(&emulation.stopped_regions).contains(region)
+        let is_down = emulation.stopped_regions.lock().contains(region)
             || self.pools().get(region).is_some_and(|it| it.is_down());
         !is_starting && is_down || self.call_faults.tells_apart(region, pinned, true)
     }
@@ -173,8 +171,4 @@ fn remove_path(uri: &mut Uri) {
     if let Ok(root) = Uri::from_parts(parts) {
         *uri = root;
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,11 +8,8 @@ use http::{HeaderName, StatusCode, header::HOST, request::Parts};
 use http_body_util::{BodyExt, Full};
 use hyper::{Request, Response};
 use kms_types::Region;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::timeout;
 
 use super::{
@@ -45,15 +42,12 @@ impl IdentityRoute {
     }
 
     fn order(&self) -> Vec<Region> {
-        self.order
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.order.lock().clone()
     }
 
     /// One more Region, asked last.
     pub(super) fn know(&self, region: &Region) {
-        let mut order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut order = self.order.lock();
         if !order.contains(region) {
             order.push(region.clone());
         }
@@ -61,15 +55,12 @@ impl IdentityRoute {
 
     /// A Region that is no more.
     pub(super) fn forget(&self, region: &Region) {
-        self.order
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|known| known != region);
+        self.order.lock().retain(|known| known != region);
     }
 
     /// Asks `home` first from now on.
     fn prefer(&self, home: &Region) {
-        let mut order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut order = self.order.lock();
         if let Some(at) = order.iter().position(|region| region == home) {
             let region = order.remove(at);
             order.insert(0, region);
@@ -78,7 +69,7 @@ impl IdentityRoute {
 
     /// A home that is cut off does not know of its successor, and takes changes that are then lost.
     fn follow_newest_home(&self, epochs: &BTreeMap<Region, Option<u64>>) {
-        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut newest = self.newest.lock();
         // A slow successor stays the home. One that responds may have been reset, or deposed.
         let unheard = newest.take().filter(|(_, home)| !epochs.contains_key(home));
         let claims = epochs

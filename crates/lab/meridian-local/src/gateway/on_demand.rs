@@ -3,10 +3,8 @@
 use bytes::Bytes;
 use http::Request;
 use kms_types::Region;
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Pools, refusal::Refusal, route};
 use crate::{layout::DataDir, regions::add_if_missing, snapshot::lock_layout};
@@ -35,10 +33,10 @@ impl OnDemand {
             .into_iter()
             .chain(replica_region(request))
         {
-            if pools.contains_key(&region) && !self.unfinished().contains(&region) {
+            if pools.contains_key(&region) && !self.unfinished.lock().contains(&region) {
                 continue;
             }
-            self.unfinished().insert(region.clone());
+            self.unfinished.lock().insert(region.clone());
             // A task of its own, so that a client that hangs up leaves no half-added Region.
             let added = tokio::spawn(self.clone().add(region.clone())).await;
             let added = added.unwrap_or_else(|error| Err(error.to_string()));
@@ -56,18 +54,12 @@ impl OnDemand {
             add_if_missing(&self.dir, &region).await
         };
         let added = added.await;
-        self.unfinished().remove(&region);
+        self.unfinished.lock().remove(&region);
         added.map_err(|error| error.explain())
     }
 
     pub(super) fn is_adding(&self, region: &Region) -> bool {
-        self.unfinished().contains(region)
-    }
-
-    fn unfinished(&self) -> MutexGuard<'_, BTreeSet<Region>> {
-        self.unfinished
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.unfinished.lock().contains(region)
     }
 }
 

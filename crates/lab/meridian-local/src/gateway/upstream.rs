@@ -9,11 +9,8 @@ use hyper::{
     client::conn::{TrySendError, http1},
 };
 use hyper_util::rt::TokioIo;
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{net::TcpStream, sync::watch};
 
 use crate::{
@@ -163,7 +160,7 @@ impl Upstream {
     }
 
     fn idle_sender(&self, way: &Way) -> Option<Sender> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         while let Some(sender) = idle.of(way).pop() {
             if sender.is_ready() {
                 return Some(sender);
@@ -177,7 +174,7 @@ impl Upstream {
         let idle = self.idle.clone();
         tokio::spawn(async move {
             if sender.ready().await.is_ok() {
-                let mut idle = idle.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut idle = idle.lock();
                 let idle = idle.of(&way);
                 if idle.len() < MOST_IDLE {
                     idle.push(sender);

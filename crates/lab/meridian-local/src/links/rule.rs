@@ -2,9 +2,10 @@
 //! them.
 
 use kms_types::Entropy;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -263,7 +264,7 @@ impl Rate {
 
     /// When the last bit of `size_bytes` has left that were handed over at `now`.
     pub(super) fn departure(&self, now: Instant, size_bytes: usize) -> Instant {
-        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut free_at = self.free_at.lock();
         let start = free_at.map_or(now, |at| at.max(now));
         let bits = u64::try_from(size_bytes)
             .unwrap_or(u64::MAX)

@@ -29,12 +29,13 @@ pub(crate) use tail::SharedTail;
 use kms_os::write_monitor::{WriteFault, check_linked};
 use kms_tlog::Hash;
 use kms_types::{NodeId, Timestamp};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
     io::{self, Read, Seek, SeekFrom, Write},
     os::unix::fs::{FileExt, MetadataExt},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     thread,
 };
 
@@ -219,7 +220,7 @@ impl ActiveFile {
     }
 
     fn lock_tree(&self) -> MutexGuard<'_, RecordTree> {
-        self.tree.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tree.lock()
     }
 
     /// Appends whole lines, the first of which is of time `first`, and returns when they are

@@ -3,11 +3,8 @@
 
 use kms_tlog::{Hash, leaf};
 use kms_types::Timestamp;
-use std::{
-    mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    thread,
-};
+use parking_lot::Mutex;
+use std::{mem, sync::Arc, thread};
 use tokio::sync::{Semaphore, SetOnce};
 
 use crate::AuditError;
@@ -78,7 +75,7 @@ impl Queue {
     pub(crate) async fn push(&self, line: Vec<u8>, time: Timestamp) -> Option<Queued> {
         let leaf = leaf(line.strip_suffix(b"\n").unwrap_or(&line));
         let taken = self.room.acquire_many(self.room_of(&line)).await.ok()?;
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         if waiting.is_closed {
             return None;
         }
@@ -95,7 +92,7 @@ impl Queue {
 
     /// Asks for a write, with or without lines. Returns `None` once the queue is closed.
     pub(crate) fn push_probe(&self) -> Option<Outcome> {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         waiting.batch.has_probe |= !waiting.is_closed;
         (!waiting.is_closed).then(|| waiting.batch.outcome.clone())
     }
@@ -107,7 +104,7 @@ impl Queue {
     pub(crate) fn next(&self, mut buffer: Vec<u8>) -> Option<Batch> {
         buffer.clear();
         loop {
-            let mut waiting = self.waiting();
+            let mut waiting = self.waiting.lock();
             waiting.is_resting = waiting.batch.first.is_none() && !waiting.batch.has_probe;
             if !waiting.is_resting {
                 let mut next = Batch::default();
@@ -127,14 +124,14 @@ impl Queue {
 
     /// Takes no more lines; those that it has are still handed out.
     pub(crate) fn close(&self) {
-        self.waiting().is_closed = true;
+        self.waiting.lock().is_closed = true;
         self.room.close();
     }
 
     /// Takes no more lines, and gives up those that it has.
     pub(crate) fn abandon(&self) {
         self.close();
-        self.waiting().batch = Batch::default();
+        self.waiting.lock().batch = Batch::default();
     }
 
     /// A line that is longer than a batch gets one for itself, so that a batch takes what its lines
@@ -142,9 +139,5 @@ impl Queue {
     fn room_of(&self, lines: &[u8]) -> u32 {
         let bytes = u32::try_from(lines.len()).unwrap_or(u32::MAX);
         bytes.min(self.batch_bytes)
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

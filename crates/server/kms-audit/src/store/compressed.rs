@@ -9,12 +9,12 @@
 //!
 //! Believes no length: copies come from other machines.
 
+use parking_lot::Mutex;
 use std::{
     fs::File,
     io::{self, BufRead, Read, Seek, SeekFrom},
     ops::Range,
     os::unix::fs::FileExt,
-    sync::{Mutex, PoisonError},
 };
 use zstd_safe::{CCtx, CParameter, DCtx};
 
@@ -40,7 +40,7 @@ static SPARE_COMPRESSOR: Mutex<Option<CCtx<'static>>> = Mutex::new(None);
 static SPARE_DECOMPRESSOR: Mutex<Option<DCtx<'static>>> = Mutex::new(None);
 
 fn swap<T>(spare: &Mutex<Option<T>>, context: Option<T>) -> Option<T> {
-    let mut spare = spare.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut spare = spare.lock();
     std::mem::replace(&mut spare, context)
 }
 

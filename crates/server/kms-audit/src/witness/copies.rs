@@ -11,12 +11,12 @@
 //! ```
 
 use kms_types::{NodeId, Timestamp};
+use parking_lot::Mutex;
 use std::{
     fs::{self, File},
     io::{self, Write},
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
 };
 
 use crate::{
@@ -117,7 +117,7 @@ impl Copies {
             .path
             .join(stem.ok_or_else(not_its_file)?)
             .with_extension(PLAIN);
-        let _one = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.taking.lock();
         if let Some(id) = part.log_id {
             self.make_present(node, id)?;
         }
@@ -244,7 +244,7 @@ impl Copies {
     fn delete_leftovers(&self, folder: &Folder, now: Timestamp) -> io::Result<()> {
         let oldest_s = self.retention.oldest_s(now).unwrap_or_default();
         // Not between the length of a part and its next piece.
-        let _one = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.taking.lock();
         let mut is_empty = true;
         for entry in fs::read_dir(&folder.path)? {
             let path = entry?.path();

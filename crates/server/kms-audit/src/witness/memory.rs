@@ -7,12 +7,12 @@
 //! ```
 
 use kms_tlog::{Checkpoint, Frontier, Note};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     fs::{self, OpenOptions},
     io::{self, Write},
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
 };
 
 use crate::store::{disk::has_room, record_tree::Growth, tree_file::TreePart};
@@ -100,7 +100,7 @@ impl Memory {
     /// Remembers the next records of a log, durably. `signed` is the log's checkpoint after them,
     /// whose signature the caller has verified.
     pub fn remember(&self, log: &str, growth: &Growth, signed: &Note) -> Result<(), MemoryError> {
-        let _one = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.taking.lock();
         let known = self.known(log)?;
         if known.is_none() && self.logs_of_node(log)? >= MOST_LOGS {
             return Err(MemoryError::TooManyLogs);
@@ -205,8 +205,8 @@ impl Memory {
         self.directory.join(log)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Known>> {
+        self.known.lock()
     }
 }
 

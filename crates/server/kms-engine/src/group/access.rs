@@ -11,39 +11,33 @@ use kms_raft::{LogId, NodeIncarnation};
 use kms_transport::{Found, MembersOpinion, Opinion};
 use kms_types::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 
 /// The members' lists that other nodes answered with, by who did.
 #[derive(Debug, Default)]
 pub(super) struct ReportedMembers(Mutex<BTreeMap<NodeId, MembersOpinion>>);
 
 impl ReportedMembers {
-    fn lists(&self) -> MutexGuard<'_, BTreeMap<NodeId, MembersOpinion>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// What a node answered to a call of this one.
     pub(super) fn note(&self, by: NodeId, opinion: &Opinion) {
         if let Some(members) = &opinion.members
             && !members.keys.is_empty()
         {
-            self.lists().insert(by, members.clone());
+            self.0.lock().insert(by, members.clone());
         }
     }
 
     /// Returns `true` if a list that is newer than `set_by` gives this node another incarnation.
     pub(super) fn supersede(&self, set_by: Option<LogId>, incarnation: NodeIncarnation) -> bool {
-        self.lists().values().any(|list| {
+        self.0.lock().values().any(|list| {
             list.set_by > set_by && list.incarnation.is_some_and(|newer| newer != incarnation)
         })
     }
 
     /// Whether a list that is newer than `own` has the node with this key.
     fn vouch_for(&self, node: NodeId, key: &KeyPin, own: Option<LogId>) -> bool {
-        let lists = self.lists();
+        let lists = self.0.lock();
         // Nobody speaks for itself: a node that was removed would. Except the only one there is.
         let is_only = lists.keys().all(|by| *by == node);
         lists
@@ -100,8 +94,8 @@ impl Group {
         // part only once a majority of the nodes that it was configured with agrees.
         let is_replaying =
             || newest.voter_ids().eq([self.node()]) && self.has_outdated_membership();
-        let is_blank =
-            (newest.nodes().next().is_none() || is_replaying()) && self.reported.lists().is_empty();
+        let is_blank = (newest.nodes().next().is_none() || is_replaying())
+            && self.reported.0.lock().is_empty();
         if is_member || is_blank || self.reported.vouch_for(node, key, *newest.log_id()) {
             return Ok(());
         }

@@ -11,13 +11,11 @@ use futures::future::join_all;
 use kms_os::write_monitor::WriteFault;
 use kms_transport::{Fitness, ProbeKind};
 use kms_types::{NodeId, Region};
+use parking_lot::Mutex;
 use std::{
     cmp::{Ordering, Reverse},
     collections::BTreeMap,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -67,7 +65,7 @@ pub async fn run_handover(group: Group) {
             found = find_successor(&group) => found,
         };
         tracing::warn!("transferring leadership to node {to}: {reason}");
-        *group.last_handover() = Some(Instant::now());
+        *group.handover.last.lock() = Some(Instant::now());
         // Heartbeats end either way, so there is an election if the transfer fails.
         // A node with a hung disk never learns the result.
         let _ = group.elections().transfer_leader(to).await;
@@ -247,15 +245,10 @@ impl Group {
     }
 
     fn is_cooling_down(&self) -> bool {
-        self.last_handover()
-            .is_some_and(|at| at.elapsed() < COOLDOWN)
-    }
-
-    fn last_handover(&self) -> MutexGuard<'_, Option<Instant>> {
         self.handover
             .last
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+            .is_some_and(|at| at.elapsed() < COOLDOWN)
     }
 }
 

@@ -11,13 +11,11 @@ use kms_raft::{NodeHistory, Peer};
 use kms_state::{Command, History, HistoryOrigin, Level, Origin, Proposal};
 use kms_transport::{CallError, Participation, region_messages::HistoryReply};
 use kms_types::{Entropy, HistoryId, Incarnation, NodeId, ProposalId, Region};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 use tokio::time::sleep;
@@ -41,14 +39,10 @@ pub(super) struct HistoryWatch {
 }
 
 impl HistoryWatch {
-    fn foreign(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
-        self.foreign.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The nodes that announced themselves before this one was admitted, with their addresses.
     /// Releases before 0.2.0 send an empty one.
     pub(super) fn callers(&self) -> MutexGuard<'_, BTreeMap<NodeId, String>> {
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.callers.lock()
     }
 
     /// Returns `true` once a Raft call has reached this node while it was empty and not admitted.
@@ -75,7 +69,7 @@ impl Group {
 
     /// Returns the configured nodes that are not members and belong to another history.
     pub fn foreign_nodes(&self) -> BTreeSet<NodeId> {
-        self.history_watch.foreign().clone()
+        self.history_watch.foreign.lock().clone()
     }
 
     /// Returns one alarm for each of [`Self::foreign_nodes`].
@@ -194,7 +188,7 @@ impl Group {
             });
             let refusals: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
             let foreign = self.foreign_among(refusals.iter().map(|(node, error)| (*node, error)));
-            *self.history_watch.foreign() = foreign.keys().copied().collect();
+            *self.history_watch.foreign.lock() = foreign.keys().copied().collect();
             // A node that is starting gives way by itself.
             let is_serving = |theirs| theirs == Some(Participation::Admitted);
             if let Some(refusal) = self.outnumbered_by(&foreign, is_serving) {

@@ -3,10 +3,8 @@
 //! An outage is a gap between contacts, so a process that was frozen notices it too.
 
 use super::{Group, GroupParts};
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::time::Duration;
 
 /// An election with one split vote is shorter than both.
 const MIN_OUTAGE: Duration = Duration::from_secs(2);
@@ -49,7 +47,7 @@ impl QuorumWatch {
         // Not extended on a slow machine: a needless catch-up costs less than a missed one.
         let limit = MIN_OUTAGE.max(core.elections.timing().timeout() * MIN_OUTAGE_TIMEOUTS);
         let now = core.clock.since_boot();
-        let mut counter = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counter = self.0.lock();
         counter.observe(now, limit, event)
     }
 }

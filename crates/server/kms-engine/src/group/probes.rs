@@ -12,11 +12,8 @@ use kms_os::write_monitor::{WriteFault, WriteState};
 use kms_transport::{ProbeKind, ProbeReply, ReadIndexAnswer};
 use kms_types::NodeId;
 use openraft::async_runtime::WatchReceiver;
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, time::Duration};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout},
@@ -76,8 +73,8 @@ async fn age_evidence_of_leader(group: &Group) {
         group.until_leader().await;
         group.until_not_leader().await;
         let aged = Instant::now().checked_sub(MAX_EVIDENCE_AGE - FORMER_LEADER_GRACE);
-        let confirmed_at = group.probe_results().confirmed_at;
-        group.probe_results().confirmed_at = confirmed_at.min(aged);
+        let confirmed_at = group.probes.results.lock().confirmed_at;
+        group.probes.results.lock().confirmed_at = confirmed_at.min(aged);
         group.probes.due.notify_one();
     }
 }
@@ -94,9 +91,9 @@ async fn probe_reads(group: &Group) {
         let limit = group.elections().extend(PROBE_TIMEOUT);
         let result = group.probe_read(kind, limit).await;
         group.note_quorum(Some(QuorumEvent::Read(result.is_ok())));
-        group.probe_results().last_failure = result.clone().err();
+        group.probes.results.lock().last_failure = result.clone().err();
         if result.is_ok() {
-            group.probe_results().confirmed_at = Some(Instant::now());
+            group.probes.results.lock().confirmed_at = Some(Instant::now());
             (kind, pause) = (ProbeKind::Read, RETRY_PAUSE);
             let voters = group.applied().membership.voter_ids().count();
             let _ = timeout(read_probe_interval(voters), group.probes.due.notified()).await;
@@ -143,7 +140,7 @@ impl Group {
     /// Checks that a read was confirmed recently. The error says what prevents one.
     pub fn check_confirmed(&self) -> Result<(), String> {
         let max_age = self.elections().extend(MAX_EVIDENCE_AGE);
-        let results = self.probe_results();
+        let results = self.probes.results.lock();
         match results.confirmed_at {
             Some(at) if at.elapsed() < max_age => Ok(()),
             _ => Err(results
@@ -176,7 +173,7 @@ impl Group {
     /// On a leader: whether every other voter's probes succeed.
     pub(super) fn serves_all_voters(&self) -> bool {
         let voters = self.other_voters();
-        let served_at = &self.probe_results().served_at;
+        let served_at = &self.probes.results.lock().served_at;
         let is_recent = |at: &Instant| at.elapsed() < PROBE_INTERVAL + PROBE_TIMEOUT;
         voters
             .iter()
@@ -219,7 +216,11 @@ impl Group {
                 self.send_probe(from, ProbeKind::Echo, limit).await?;
                 reply.index = self.confirm_log_end().await?;
                 if kind == ProbeKind::Read {
-                    self.probe_results().served_at.insert(from, Instant::now());
+                    self.probes
+                        .results
+                        .lock()
+                        .served_at
+                        .insert(from, Instant::now());
                 }
             }
         }
@@ -288,12 +289,5 @@ impl Group {
             }
             _ => Err("no quorum confirms the leader".into()),
         }
-    }
-
-    fn probe_results(&self) -> MutexGuard<'_, Results> {
-        self.probes
-            .results
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }

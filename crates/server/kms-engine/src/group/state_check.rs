@@ -5,9 +5,9 @@ use super::{Group, admission::Refusal};
 use futures::future::join_all;
 use kms_transport::StateHashes;
 use kms_types::{NodeId, Region};
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 use tokio::time::sleep;
@@ -30,16 +30,12 @@ struct Results {
 }
 
 impl StateCheck {
-    fn results(&self) -> MutexGuard<'_, Results> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn hashes(&self) -> StateHashes {
-        self.results().hashes.clone()
+        self.0.lock().hashes.clone()
     }
 
     fn add_hash(&self, index: u64, hash: [u8; 32]) {
-        let hashes = &mut self.results().hashes;
+        let hashes = &mut self.0.lock().hashes;
         hashes.insert(index, hash);
         if hashes.len() > KEPT_HASHES {
             hashes.pop_first();
@@ -92,12 +88,12 @@ pub async fn run_state_check(group: Group, region: Region) {
 impl Group {
     /// Returns the members whose state differed from this node's when they were last compared.
     pub fn differing_members(&self) -> BTreeSet<NodeId> {
-        self.state_check.results().differing.clone()
+        self.state_check.0.lock().differing.clone()
     }
 
     /// Returns the last index at which a majority of voters had the same state as this node.
     pub fn confirmed_state_index(&self) -> Option<u64> {
-        self.state_check.results().confirmed_index
+        self.state_check.0.lock().confirmed_index
     }
 
     /// Returns one alarm for each of [`Self::differing_members`].
@@ -120,7 +116,7 @@ impl Group {
         });
         let mut all: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
         let own = self.state_check.hashes();
-        let mut results = self.state_check.results();
+        let mut results = self.state_check.0.lock();
         // A member that could not be compared keeps its last result.
         results.differing.retain(|node| members.contains_key(node));
         for (node, hashes) in &all {

@@ -7,11 +7,8 @@
 use kms_region::{Attachments, Message};
 use kms_transport::DELIVER_TIMEOUT;
 use kms_types::Region;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// A repeat must be under way when the link abandons a copy, or a peer that comes back would wait
@@ -43,23 +40,19 @@ impl InTransit {
         let copy = kms_state::encode(&(to, connection, message, attached));
         let digest = kms_crypto::sha256(&[&copy]);
         let now = Instant::now();
-        let mut copies = self.copies();
+        let mut copies = self.0.lock();
         if matches!(copies.get(&digest), Some(since) if now - *since < MAX_SUPPRESSION) {
             return None;
         }
         copies.insert(digest, now);
         Some(TransitGuard(Some((self.clone(), digest, now))))
     }
-
-    fn copies(&self) -> MutexGuard<'_, BTreeMap<Digest, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for TransitGuard {
     fn drop(&mut self) {
         if let Some((in_transit, digest, since)) = &self.0 {
-            let mut copies = in_transit.copies();
+            let mut copies = in_transit.0.lock();
             // A later copy may have taken this one's place.
             if copies.get(digest) == Some(since) {
                 copies.remove(digest);

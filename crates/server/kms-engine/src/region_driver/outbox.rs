@@ -6,10 +6,8 @@ use kms_region::{Attachments, Message};
 use kms_state::{LeadershipId, RegionPosition};
 use kms_transport::{LinkError, MAX_REGION_MESSAGE_BYTES, TonicRegionLink, async_trait};
 use kms_types::Region;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::mpsc;
 
 use crate::signing_keys::SigningKeys;
@@ -107,10 +105,7 @@ impl Outbox {
     /// The peer remembers this point of this Region's history, which is in it. True when that is
     /// news.
     pub(super) fn note_remembered(&self, peer: &Region, position: RegionPosition) -> bool {
-        let mut remembered = self
-            .remembered
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut remembered = self.remembered.lock();
         remembered.insert(peer.clone(), position) != Some(position)
     }
 
@@ -148,12 +143,7 @@ impl Outbox {
             id: *id,
             counters,
         };
-        let confirms = self
-            .remembered
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(to)
-            .copied();
+        let confirms = self.remembered.lock().get(to).copied();
         let Some(bytes) = writer.write(view, to, message, attached, confirms) else {
             return;
         };
@@ -177,7 +167,7 @@ impl Outbox {
     }
 
     fn queue(&self, to: &Region) -> mpsc::Sender<Queued> {
-        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.queues.lock();
         // One for each peer, so that a Region that is cut off holds up no other.
         let start = || {
             let (queue, messages) = mpsc::channel(QUEUE);

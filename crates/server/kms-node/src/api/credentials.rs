@@ -10,11 +10,9 @@ use kms_ops::{
 };
 use kms_state::{Position, State};
 use kms_types::{AccountId, NodeId, Principal, RoleSession, ServicePrincipal};
+use parking_lot::RwLock;
 use sha2::{Digest, Sha256};
-use std::{
-    collections::HashMap,
-    sync::{Arc, PoisonError, RwLock},
-};
+use std::{collections::HashMap, sync::Arc};
 use zeroize::Zeroizing;
 
 use crate::{
@@ -164,12 +162,7 @@ impl StateCredentials {
         };
         let position = self.view.identity().position();
         let current_at = &configured.current_at;
-        if current_at
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .as_ref()
-            == Some(position)
-        {
+        if current_at.read().as_ref() == Some(position) {
             return true;
         }
         let stored = self.signer(id);
@@ -179,7 +172,7 @@ impl StateCredentials {
             stored.as_ref(),
         );
         if standing == SecretStanding::Current {
-            *current_at.write().unwrap_or_else(PoisonError::into_inner) = Some(position.clone());
+            *current_at.write() = Some(position.clone());
         }
         standing.is_accepted(self.view.level())
     }

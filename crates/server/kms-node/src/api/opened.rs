@@ -5,9 +5,10 @@
 //! key inactive is looked up in the view of each call: keeping it opened decides nothing. Bounded;
 //! the oldest goes first. Forged texts never get here.
 
+use parking_lot::Mutex;
 use std::{
     collections::{HashMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 /// Most texts that are kept; each holds below 8 KiB.
@@ -40,16 +41,12 @@ impl<T> Opened<T> {
         name: Name,
         open: impl FnOnce() -> Option<T>,
     ) -> Option<Arc<T>> {
-        if let Some(found) = self.kept().opened.get(&name) {
+        if let Some(found) = self.0.lock().opened.get(&name) {
             return Some(found.clone());
         }
         // Without the lock: two calls may open the same text, and the first to come back is kept.
         let opened = Arc::new(open()?);
-        Some(self.kept().keep(name, opened))
-    }
-
-    fn kept(&self) -> MutexGuard<'_, Kept<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        Some(self.0.lock().keep(name, opened))
     }
 }
 
@@ -89,7 +86,7 @@ mod tests {
             .unwrap();
         assert!(Arc::ptr_eq(&first, &again));
         assert!(texts.get_or_open(name(2), || None).is_none());
-        assert_eq!(texts.kept().opened.len(), 1);
+        assert_eq!(texts.0.lock().opened.len(), 1);
         assert_eq!(
             *texts.get_or_open(name(2), || Some(2)).unwrap(),
             2,
@@ -103,8 +100,8 @@ mod tests {
         for n in 0..=MOST {
             texts.get_or_open(name(n), || Some(n)).unwrap();
         }
-        assert_eq!(texts.kept().opened.len(), MOST);
-        assert_eq!(texts.kept().oldest_first.len(), MOST);
+        assert_eq!(texts.0.lock().opened.len(), MOST);
+        assert_eq!(texts.0.lock().oldest_first.len(), MOST);
         assert_eq!(*texts.get_or_open(name(1), || Some(usize::MAX)).unwrap(), 1);
         assert_eq!(
             *texts.get_or_open(name(0), || Some(usize::MAX)).unwrap(),

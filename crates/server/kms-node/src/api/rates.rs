@@ -11,11 +11,9 @@ mod class;
 use kms_ops::iam::Action;
 use kms_state::State;
 use kms_types::{AccountId, Operation};
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::{Mutex, PoisonError},
-};
+use std::collections::{BTreeMap, HashMap};
 use tokio::time::Instant;
 
 pub(crate) use bucket::Bucket;
@@ -126,7 +124,7 @@ impl Rates {
             .unwrap_or_else(|| class.aws_default());
         let now = Instant::now();
         // Only verified callers get here (section 1.8), so that strangers cannot fill the map (H1).
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.buckets.lock();
         buckets
             .entry((owner, class))
             .or_insert_with(|| Bucket::full(rate, now))

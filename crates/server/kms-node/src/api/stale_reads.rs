@@ -17,7 +17,8 @@ use kms_ops::{
 use kms_os::system::now;
 use kms_state::State;
 use kms_types::{AuditClass, GrantId, KeyId};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use tokio::task::spawn_blocking;
 
 use versions::Versions;
@@ -172,7 +173,7 @@ impl StaleReads {
 
     /// Requests record too, so that they do not depend on when [`Self::record`] is scheduled.
     fn current_versions(&self) -> MutexGuard<'_, Versions<State>> {
-        let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut versions = self.versions.lock();
         let state = &self.decider.group.applied().state;
         if versions
             .newest()

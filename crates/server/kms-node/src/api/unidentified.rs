@@ -6,11 +6,8 @@
 //! how many were left out before it (invariant G3). Refusals of identified callers are recorded one
 //! by one, elsewhere.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 /// How often one of a kind is recorded, once the first ones were.
@@ -44,7 +41,7 @@ pub(crate) struct Tally {
 impl UnidentifiedRefusals {
     /// Counts a refusal. One that is to be recorded gets the number of those left out before it.
     pub(crate) fn count(&self, code: &'static str, now: Instant) -> Option<u64> {
-        let mut kinds = self.kinds();
+        let mut kinds = self.0.lock();
         let kind = kinds.entry(code).or_insert(Kind {
             tally: Tally::default(),
             unreported: 0,
@@ -62,7 +59,7 @@ impl UnidentifiedRefusals {
 
     /// What no record has counted yet, by error code; from now on one does.
     pub(crate) fn take_unreported(&self) -> Vec<(&'static str, u64)> {
-        let mut kinds = self.kinds();
+        let mut kinds = self.0.lock();
         let unreported = kinds.iter_mut().filter(|(_, kind)| kind.unreported > 0);
         unreported
             .map(|(code, kind)| (*code, std::mem::take(&mut kind.unreported)))
@@ -71,14 +68,11 @@ impl UnidentifiedRefusals {
 
     /// All refusals by error code.
     pub(crate) fn tallies(&self) -> Vec<(&'static str, Tally)> {
-        self.kinds()
+        self.0
+            .lock()
             .iter()
             .map(|(code, kind)| (*code, kind.tally))
             .collect()
-    }
-
-    fn kinds(&self) -> MutexGuard<'_, BTreeMap<&'static str, Kind>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -19,14 +19,9 @@ use kms_client::{AwsEnvironment, Endpoint, read_text};
 use kms_ops::iam::{IamError, TokenClaims};
 use kms_raft::blocking;
 use kms_types::{Timestamp, limits::SIGNATURE_WINDOW_MS};
+use parking_lot::RwLock;
 use serde::Deserialize;
-use std::{
-    collections::BTreeMap,
-    io,
-    path::PathBuf,
-    sync::{Arc, PoisonError, RwLock},
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
     sync::Notify,
     time::{sleep, timeout},
@@ -210,7 +205,7 @@ impl Issuer {
         {
             return Err(failed("it is not signed with a private key"));
         }
-        let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
+        let keys = self.keys.read();
         let keys = keys.clone();
         let is_named = |key: &&Jwk| kid.is_none() || key.common.key_id.as_deref() == kid;
         let mut reason = "none of the issuer's keys has the name that it is signed with";
@@ -237,10 +232,7 @@ impl Issuer {
             let (pause, failure) = match read {
                 Ok(keys) => {
                     let count = keys.keys.len();
-                    let before = std::mem::replace(
-                        &mut *self.keys.write().unwrap_or_else(PoisonError::into_inner),
-                        Arc::new(keys),
-                    );
+                    let before = std::mem::replace(&mut *self.keys.write(), Arc::new(keys));
                     if before.keys.len() != count {
                         tracing::info!(issuer = %self.url, count,
                             "loaded the keys of an identity provider");

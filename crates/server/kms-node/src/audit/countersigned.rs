@@ -18,11 +18,8 @@ use kms_transport::{
     region_messages::{RememberRequest, remember_reply::Answer},
 };
 use kms_types::{NodeId, Region};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// How long the newest records are remembered by nobody.
@@ -44,7 +41,7 @@ impl Covered {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -15,12 +15,13 @@ use kms_engine::group::{Group, ReadError};
 use kms_raft::blocking;
 use kms_state::{AuditEventId, Command, OutboxEntry, Outcome, State};
 use kms_types::{RequestId, Timestamp};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::{
     collections::HashMap,
     io,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -124,7 +125,7 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        let mut claims = self.outbox.claims();
+        let mut claims = self.outbox.claims.lock();
         if claims.get(&self.event) == Some(&Progress::Running) {
             claims.remove(&self.event);
         }
@@ -147,7 +148,7 @@ impl AuditOutbox {
 
     /// Must be called before the proposal with this event is made.
     pub(crate) fn claim(self: &Arc<Self>, event: AuditEventId) -> Claim {
-        self.claims().insert(event, Progress::Running);
+        self.claims.lock().insert(event, Progress::Running);
         let outbox = self.clone();
         Claim { outbox, event }
     }
@@ -172,7 +173,7 @@ impl AuditOutbox {
                 let is_empty = applied.state.audit_outbox().next().is_none();
                 (applied.index, is_empty)
             };
-            if is_empty && self.claims().is_empty() {
+            if is_empty && self.claims.lock().is_empty() {
                 // Another node may have done what this one could not.
                 task_alarms::clear(RECOVERY_TASK);
                 self.group.until_entry_after(index).await;
@@ -211,7 +212,7 @@ impl AuditOutbox {
             Progress::Written(at) => at < copied_until || at.elapsed() > MAX_WAIT_FOR_COPY,
         };
         let due: Vec<AuditEventId> = {
-            let claims = self.claims();
+            let claims = self.claims.lock();
             let due = claims.iter().filter(|(_, progress)| is_due(progress));
             due.map(|(event, _)| *event).collect()
         };
@@ -223,7 +224,7 @@ impl AuditOutbox {
                 tracing::debug!(%error, "audit records are not acknowledged yet");
                 return;
             }
-            let mut claims = self.claims();
+            let mut claims = self.claims.lock();
             for event in events {
                 claims.remove(event);
             }
@@ -255,7 +256,8 @@ impl AuditOutbox {
             owner == node || is_leader && !members.contains(&owner)
         });
         // One lock for each entry: requests take it too.
-        let unclaimed = entries.filter(|entry| !self.claims().contains_key(&entry.draft.event));
+        let unclaimed =
+            entries.filter(|entry| !self.claims.lock().contains_key(&entry.draft.event));
         unclaimed.cloned().collect()
     }
 
@@ -332,11 +334,7 @@ impl AuditOutbox {
     fn mark_written(&self, events: impl IntoIterator<Item = AuditEventId>) {
         let written = Progress::Written(Instant::now());
         let events = events.into_iter().map(|event| (event, written));
-        self.claims().extend(events);
-    }
-
-    fn claims(&self) -> MutexGuard<'_, HashMap<AuditEventId, Progress>> {
-        self.claims.lock().unwrap_or_else(PoisonError::into_inner)
+        self.claims.lock().extend(events);
     }
 }
 

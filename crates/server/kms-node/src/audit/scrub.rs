@@ -5,13 +5,8 @@ use crate::telemetry::task_alarms;
 use kms_audit::{AuditLog, Copies, FullFile, Scrub};
 use kms_engine::rounds::next_round;
 use kms_raft::blocking;
-use std::{
-    collections::BTreeSet,
-    io,
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// Between two files: a hundredth of a processor, and ten thousand files in fourteen hours.
@@ -76,7 +71,7 @@ impl AuditScrub {
 
     /// What an operator should know.
     pub(crate) fn alarm(&self) -> Option<String> {
-        let damaged = self.damaged();
+        let damaged = self.damaged.lock();
         let first = damaged.first()?;
         let others = match damaged.len() - 1 {
             0 => String::new(),
@@ -90,7 +85,7 @@ impl AuditScrub {
     }
 
     pub(crate) fn damaged_count(&self) -> usize {
-        self.damaged().len()
+        self.damaged.lock().len()
     }
 
     /// This node's own last, which are read first.
@@ -102,14 +97,10 @@ impl AuditScrub {
     }
 
     fn note(&self, found: BTreeSet<PathBuf>) {
-        let mut known = self.damaged();
+        let mut known = self.damaged.lock();
         for path in found.difference(&known) {
             tracing::warn!(path = %path.display(), "an audit file is damaged");
         }
         *known = found;
-    }
-
-    fn damaged(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
-        self.damaged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,10 +1,8 @@
 //! What operators see of the backups that a Region makes by itself. The leader makes them, and it
 //! alone knows.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// A state that no backup has for so long is a reason to look.
@@ -224,7 +222,7 @@ impl BackupWatch {
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Option<Watched>) -> T) -> T {
-        change(&mut self.watched.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.watched.lock())
     }
 }
 

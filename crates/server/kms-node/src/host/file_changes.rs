@@ -2,12 +2,12 @@
 //! another thread every second was among the largest costs of an idle node. And why what was read
 //! is of no use.
 
+use parking_lot::Mutex;
 use std::{
     fmt::Display,
     fs,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 /// Some files that are looked at again and again, a second apart or more.
@@ -55,7 +55,7 @@ impl UnusableFiles {
     /// What the last reading has found wrong. Logged once for each reason; also while a file is
     /// being written.
     pub(crate) fn note(&self, why: Option<String>) {
-        let before = std::mem::replace(&mut *self.why(), why.clone());
+        let before = std::mem::replace(&mut *self.0.lock(), why.clone());
         if let Some(why) = why.filter(|why| before.as_ref() != Some(why)) {
             tracing::warn!("{why}");
         }
@@ -63,15 +63,11 @@ impl UnusableFiles {
 
     /// True until they are read and usable.
     pub(crate) fn are_unusable(&self) -> bool {
-        self.why().is_some()
+        self.0.lock().is_some()
     }
 
     pub(crate) fn alarm(&self) -> Option<String> {
-        self.why().clone()
-    }
-
-    fn why(&self) -> MutexGuard<'_, Option<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().clone()
     }
 }
 

@@ -16,10 +16,11 @@ use kms_raft::blocking;
 use kms_state::{State, TrustRoot};
 use kms_transport::{CurrentTls, Renewed};
 use kms_types::{Region, Timestamp};
+use parking_lot::Mutex;
 use std::{
     fmt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::Instant;
@@ -177,7 +178,7 @@ impl Certificates {
         let mut files = FileChanges::of(paths.cloned());
         let cert = named.cert.display();
         let unusable = Arc::new(UnusableFiles::default());
-        self.ports().push(unusable.clone());
+        self.unusable_of_ports.lock().push(unusable.clone());
         loop {
             next_round(LOOK_EVERY).await;
             if !(files.look() || unusable.are_unusable()) {
@@ -223,10 +224,7 @@ impl Certificates {
         end_of_certificate(self.presented().as_bytes())
             .filter(|end| *end <= now.plus_days(ANNOUNCED_DAYS))?;
         let issuer = RegionIssuer::load(&self.region, self.files.issuer.as_ref()?).ok()?;
-        let root = self
-            .trust_root
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let root = self.trust_root.lock();
         let own = self.tls.now();
         let (authorities, certificate, key) = own.to_pem();
         let working = Issued {
@@ -245,10 +243,7 @@ impl Certificates {
     fn reload(&self) -> Result<Renewed, RenewalError> {
         let renewed = renew_own(&self.region, &self.files, &self.data_dir, self.clock.now());
         let loaded = load_identity(&self.files, &self.data_dir)?;
-        let root = self
-            .trust_root
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let root = self.trust_root.lock();
         let (configured, certificate, _) = loaded.to_pem();
         let authorities =
             OperatorOrders::from_pem(configured.as_bytes())?.current_authorities(root.as_ref());
@@ -265,10 +260,7 @@ impl Certificates {
 
     /// Makes new connections trust the authorities that are in force in `state` (rule 17).
     pub(crate) fn trust(&self, state: &State) {
-        let mut root = self
-            .trust_root
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut root = self.trust_root.lock();
         if root.as_ref() != state.trust_root() {
             *root = state.trust_root().cloned();
             if let Err(error) = self.install(&self.tls.now(), root.as_ref()) {
@@ -336,28 +328,25 @@ impl Certificates {
             end(Purpose::Authority, &self.files.ca),
         ];
         let ends = own.into_iter().chain(api).flatten().collect();
-        *self.ends.lock().unwrap_or_else(PoisonError::into_inner) = ends;
+        *self.ends.lock() = ends;
     }
 
     /// When each of them ends.
     pub(crate) fn ends(&self) -> Vec<CertificateEnd> {
-        self.ends
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.ends.lock().clone()
     }
 
     /// What an operator has to see to.
     pub(crate) fn alarms(&self) -> Vec<String> {
         let mut alarms = self.ending_soon();
         alarms.extend(self.unusable.alarm());
-        alarms.extend(self.ports().iter().filter_map(|files| files.alarm()));
+        alarms.extend(
+            self.unusable_of_ports
+                .lock()
+                .iter()
+                .filter_map(|files| files.alarm()),
+        );
         alarms
-    }
-
-    fn ports(&self) -> MutexGuard<'_, Vec<Arc<UnusableFiles>>> {
-        let ports = self.unusable_of_ports.lock();
-        ports.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Those that end soon, or have ended.

@@ -9,11 +9,8 @@ use kms_os::file::read_secret_verbatim;
 use kms_rootkey::{FileProvider, Opener, RootKeyError, RootKeyProvider, RootKeys};
 use kms_state::{Command, Outcome, State};
 use kms_types::NodeId;
-use std::{
-    path::PathBuf,
-    sync::{Arc, PoisonError, RwLock},
-    time::Duration,
-};
+use parking_lot::RwLock;
+use std::{path::PathBuf, sync::Arc, time::Duration};
 use zeroize::Zeroizing;
 
 use crate::{
@@ -74,7 +71,7 @@ pub(crate) fn keys_of(file: Option<&FileProvider>) -> Result<Option<RootKeys>, R
 impl KeyFiles {
     pub(crate) fn file(&self) -> Option<FileProvider> {
         let file = self.root_key.as_ref()?.read();
-        Some(file.unwrap_or_else(PoisonError::into_inner).clone())
+        Some(file.clone())
     }
 
     /// Somebody opens the root key file of this node.
@@ -89,7 +86,7 @@ impl KeyFiles {
         let opened = opening.await.map_err(|error| error.to_string())?;
         let (opened, keys) = opened.map_err(|error| error.to_string())?;
         if let Some(file) = &self.root_key {
-            *file.write().unwrap_or_else(PoisonError::into_inner) = opened;
+            *file.write() = opened;
         }
         if self.keyring.root_keys().is_none() {
             tracing::info!("the root key is unlocked");

@@ -9,8 +9,9 @@ use kms_engine::group::{AdmissionPhase, FoundingGate, Group};
 use kms_os::system::now;
 use kms_transport::{TonicRegionLink, async_trait};
 use kms_types::Timestamp;
+use parking_lot::Mutex;
 use std::{
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 use tokio::{
@@ -106,10 +107,7 @@ impl Founding {
     }
 
     fn replace_redeemed_at(&self, at: Option<Instant>) -> Option<Instant> {
-        let mut slot = self
-            .redeemed_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.redeemed_at.lock();
         std::mem::replace(&mut slot, at)
     }
 

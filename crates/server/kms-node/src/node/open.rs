@@ -21,10 +21,11 @@ use kms_raft::{Elections, LEASE, Storage, StorageOptions, Tuning, raft_config};
 use kms_state::{RegionClock, State};
 use kms_transport::{CurrentTls, Dialer, NodeClient, PeerLinks, RaftNetwork, TonicRegionLink};
 use kms_types::Entropy;
+use parking_lot::RwLock;
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
-    sync::{Arc, RwLock},
+    sync::Arc,
 };
 use tokio::{
     net::TcpListener,

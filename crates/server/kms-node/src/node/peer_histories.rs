@@ -15,11 +15,8 @@ use kms_transport::{
     region_messages::{HistoryReply, RememberReply, RememberRequest},
 };
 use kms_types::{Entropy, Incarnation, Region};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -65,14 +62,14 @@ impl RegionHandler for PeerHistories {
         leader_nonce: u64,
     ) -> HistoryReply {
         let mut reply = self.group.histories(from, incarnation, leader_nonce);
-        reply.digests = lock(&self.digests).0.clone().into_iter().collect();
+        reply.digests = self.digests.lock().0.clone().into_iter().collect();
         if leader_nonce == 0 {
             // The caller is back, and waits for this Region's messages.
             self.link.reset_backoff(from);
             let state = &self.group.applied().state;
             DenialSummary::for_caller(state, from, incarnation).write_to(&mut reply);
         } else {
-            let mut clones = lock(&self.clones);
+            let mut clones = self.clones.lock();
             clones
                 .entry(from.clone())
                 .or_default()
@@ -101,11 +98,11 @@ impl PeerHistories {
 
     /// Returns an alarm for each peer that disagrees about a history or shared data, or runs twice.
     pub(crate) fn alarms(&self) -> Vec<String> {
-        let mut alarms: Vec<_> = lock(&self.alarms).values().cloned().collect();
-        for (peer, differences) in lock(&self.differences).iter() {
+        let mut alarms: Vec<_> = self.alarms.lock().values().cloned().collect();
+        for (peer, differences) in self.differences.lock().iter() {
             alarms.extend(differences.alarms(peer));
         }
-        for (peer, watch) in lock(&self.clones).iter() {
+        for (peer, watch) in self.clones.lock().iter() {
             alarms.extend(watch.has_clone(Instant::now()).then(|| {
                 format!("two copies of Region `{peer}` are running: stop the clone or the old one")
             }));
@@ -131,25 +128,25 @@ impl PeerHistories {
                 () = self.compute_digests() => {}
                 () = self.ask_peers() => {}
             }
-            lock(&self.alarms).clear();
-            lock(&self.differences).clear();
-            lock(&self.digests).0.clear();
+            self.alarms.lock().clear();
+            self.differences.lock().clear();
+            self.digests.lock().0.clear();
         }
     }
 
     async fn compute_digests(&self) {
         let mut digested = State::new();
         loop {
-            let pause = lock(&self.digests).1;
+            let pause = self.digests.lock().1;
             sleep(INTERVAL.max(pause)).await;
             let state = self.group.applied().state.clone();
-            let known = lock(&self.digests).0.clone();
+            let known = self.digests.lock().0.clone();
             if known.is_empty() {
                 digested = State::new();
             }
             let earlier = std::mem::replace(&mut digested, state.clone());
             if state.is_excluded() {
-                lock(&self.digests).0.clear();
+                self.digests.lock().0.clear();
             } else if !shared_digests::is_unchanged(&earlier, &state) {
                 let computed = blocking(move || {
                     let began = Instant::now();
@@ -157,7 +154,7 @@ impl PeerHistories {
                     (digests, INTERVAL.max(began.elapsed() * DIGEST_PAUSE_FACTOR))
                 });
                 let computed = computed.await.unwrap_or_default();
-                *lock(&self.digests) = computed;
+                *self.digests.lock() = computed;
             }
         }
     }
@@ -179,8 +176,12 @@ impl PeerHistories {
         let (Some(directory), Some(own)) = (state.directory(), state.incarnation()) else {
             return;
         };
-        lock(&self.alarms).retain(|peer, _| directory.voters.contains_key(peer));
-        lock(&self.differences).retain(|peer, _| directory.voters.contains_key(peer));
+        self.alarms
+            .lock()
+            .retain(|peer, _| directory.voters.contains_key(peer));
+        self.differences
+            .lock()
+            .retain(|peer, _| directory.voters.contains_key(peer));
         if !state.is_in_directory() {
             return;
         }
@@ -205,8 +206,8 @@ impl PeerHistories {
     fn compare_digests(&self, peer: &Region, replies: &[HistoryReply]) {
         if let Some(reply) = replies.iter().find(|reply| !reply.digests.is_empty()) {
             let theirs = reply.digests.clone().into_iter().collect();
-            let (own, interval) = lock(&self.digests).clone();
-            let mut differences = lock(&self.differences);
+            let (own, interval) = self.digests.lock().clone();
+            let mut differences = self.differences.lock();
             let of_peer = differences.entry(peer.clone()).or_default();
             of_peer.compare(&own, &theirs, Instant::now(), interval * 4);
         }
@@ -252,12 +253,8 @@ impl PeerHistories {
                 "Region `{peer}` knows this Region by history {other}: this Region was founded or \
                  restored twice. Stop the nodes of the wrong history"
             ),
-            (None, None) => return drop(lock(&self.alarms).remove(peer)),
+            (None, None) => return drop(self.alarms.lock().remove(peer)),
         };
-        lock(&self.alarms).insert(peer.clone(), alarm);
+        self.alarms.lock().insert(peer.clone(), alarm);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,8 +8,9 @@ use kms_engine::{
 };
 use kms_state::State;
 use kms_types::{Timestamp, limits::MOST_CLOCK_STEP_MS};
+use parking_lot::Mutex;
 use std::sync::{
-    Arc, Mutex, PoisonError,
+    Arc,
     atomic::{AtomicBool, Ordering},
 };
 use std::time::Duration;
@@ -156,7 +157,7 @@ impl Readiness {
     pub(crate) fn check(&self) -> Result<(), NotReady> {
         let result = self.evaluate();
         let is_ready = result.is_ok();
-        let mut ready_at = self.ready_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ready_at = self.ready_at.lock();
         match result {
             Ok(()) => *ready_at = Instant::now(),
             Err(NotReady::NoQuorum)

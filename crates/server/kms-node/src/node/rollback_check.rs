@@ -8,12 +8,8 @@ use kms_engine::{group::Group, region_driver::is_own_position};
 use kms_state::{Command, RegionPosition, SignedPosition, State, decode};
 use kms_transport::{TonicRegionLink, region_messages::HistoryReply};
 use kms_types::{Incarnation, Region};
-use std::{
-    collections::BTreeSet,
-    future::ready,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, future::ready, time::Duration};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -109,10 +105,7 @@ impl RollbackCheck {
     /// signed, so it takes a majority. Returns a position that this history cannot have.
     fn position_of_successor(&self, peer: &Region, reply: &HistoryReply) -> Option<RegionPosition> {
         let state = &self.group.applied().state;
-        let mut peers = self
-            .replaced_in
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.replaced_in.lock();
         peers.extend(reply.caller_is_replaced.then(|| peer.clone()));
         (!state.is_excluded() && state.directory()?.is_majority(&*peers)).then(|| RegionPosition {
             leadership: Default::default(),

@@ -2,12 +2,10 @@
 //!
 //! Requests of unknown senders are elsewhere (unidentified.rs): they may name any operation.
 
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
@@ -54,7 +52,7 @@ impl Calls {
         error: Option<&'static str>,
         took: Duration,
     ) {
-        let mut operations = self.operations();
+        let mut operations = self.operations.lock();
         let figures = operations.entry(operation).or_default();
         *figures
             .outcomes
@@ -70,20 +68,14 @@ impl Calls {
 
     /// Counts a call that was refused before it was decided: throttled, or malformed.
     pub(crate) fn refused(&self, operation: &'static str, error: &'static str) {
-        let mut operations = self.operations();
+        let mut operations = self.operations.lock();
         let figures = operations.entry(operation).or_default();
         *figures.outcomes.entry(error).or_default() += 1;
     }
 
     /// All of them, by operation.
     pub(crate) fn figures(&self) -> BTreeMap<&'static str, Figures> {
-        self.operations().clone()
-    }
-
-    fn operations(&self) -> MutexGuard<'_, BTreeMap<&'static str, Figures>> {
-        self.operations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.operations.lock().clone()
     }
 }
 

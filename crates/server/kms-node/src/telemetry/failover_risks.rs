@@ -7,11 +7,8 @@ use kms_failover::risk::{
 };
 use kms_state::State;
 use kms_types::Region;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use crate::admin::failover::is_heard;
@@ -42,7 +39,7 @@ impl FailoverRisks {
         state: State,
         peers: BTreeMap<Region, PeerStatus>,
     ) -> Vec<(Risk, usize)> {
-        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.0.lock();
         let began = Instant::now();
         if !cached.is_running && cached.next_at <= Some(began) {
             cached.is_running = true;
@@ -51,7 +48,7 @@ impl FailoverRisks {
                 let counts = count(&state, &peers).unwrap_or_default();
                 // Scrapes need no credential, and get at most a hundredth of a core.
                 let next_at = Some(began + Duration::from_secs(1) + began.elapsed() * 100);
-                *shared.lock().unwrap_or_else(PoisonError::into_inner) = CachedCounts {
+                *shared.lock() = CachedCounts {
                     counts,
                     is_running: false,
                     next_at,

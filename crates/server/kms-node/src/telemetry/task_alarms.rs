@@ -2,12 +2,8 @@
 //!
 //! Like the log, this belongs to the process, so that any task can report to it.
 
-use std::{
-    collections::BTreeMap,
-    fmt::Display,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, fmt::Display, time::Duration};
 use tokio::time::Instant;
 
 /// An alarm needs so many failures in a row, over so long that an election does not cause one.
@@ -68,7 +64,7 @@ pub(crate) fn current() -> Vec<String> {
 }
 
 fn failing() -> MutexGuard<'static, BTreeMap<String, FailureStreak>> {
-    let mut failing = FAILING.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut failing = FAILING.lock();
     failing.retain(|_, streak| streak.last.elapsed() < FORGET_AFTER);
     failing
 }

@@ -34,7 +34,7 @@ impl Failing {
     }
 
     fn fail_after(&self, batches: i32) {
-        *lock(&self.left) = batches;
+        *self.left.lock() = batches;
     }
 
     fn try_start(&self) -> Result<(AppliedStore, Applied), AppliedStoreError> {
@@ -94,7 +94,7 @@ impl StateTree for Failing {
     }
 
     fn apply(&self, batch: StateBatch) -> io::Result<()> {
-        let mut left = lock(&self.left);
+        let mut left = self.left.lock();
         *left -= 1;
         match *left {
             -1 => Err(io::ErrorKind::StorageFull.into()),
@@ -206,7 +206,7 @@ fn pages_that_exceed_the_state_by_a_half_are_written_anew() {
     let store = disk.start();
     write(&store, &having(0..50));
     write(&store, &having(0..90));
-    let size_bytes = lock(&store.written).as_ref().unwrap().pages.size_bytes;
+    let size_bytes = store.written.lock().as_ref().unwrap().pages.size_bytes;
     store.compact(size_bytes * 7 / 10).unwrap();
     assert_eq!(disk.count(PAGE_PREFIX), 2);
     store.compact(size_bytes * 6 / 10).unwrap();

@@ -43,16 +43,16 @@ pub(crate) use writer::Coverage;
 pub use writer::LogWriter;
 
 use crate::disk::{self, Disk, DiskRead};
-use crate::mutex::lock;
 use crate::rules;
 use crate::{Boot, Entry, FatalHook, LogId, PeerNodePosition, TypeConfig, Vote};
 use index::{Index, Place};
 use kms_os::write_monitor::WriteMonitor;
 use openraft::storage::IOFlushed;
+use parking_lot::{Mutex, MutexGuard};
 use record::Record;
 use sector::{DATA_BYTES, SECTOR_BYTES, Sector};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use writer::{Done, Effect, Found, Job, Writer, WriterOptions};
@@ -143,7 +143,7 @@ impl SegmentLog {
 
     /// The log in memory.
     pub(crate) fn index(&self) -> MutexGuard<'_, Index> {
-        lock(&self.index)
+        self.index.lock()
     }
 
     /// Queues entries; they are readable at once, and `done` is told when they are durable.

@@ -10,15 +10,15 @@ use super::replay::{Marks, SegmentSummary};
 use super::sector::{self, SECTOR_BYTES};
 use super::segment::{self, Header};
 use crate::disk::{Disk, DiskFile};
-use crate::mutex::lock;
 use crate::rules;
 use crate::{Boot, FatalHook, LogId, PeerNodePosition, TypeConfig, Vote};
 use kms_os::write_monitor::WriteMonitor;
 use openraft::storage::IOFlushed;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
 
@@ -216,7 +216,7 @@ impl Writer {
 
     /// Notes the committed mark, if it moved: it costs no fsync of its own.
     fn push_committed(&mut self, body: &mut Vec<u8>) {
-        let committed = lock(&self.index).committed;
+        let committed = self.index.lock().committed;
         if let Some(upto) = committed.filter(|_| committed > self.marks.committed) {
             record::push(body, &record::encode(&Record::Committed(upto)));
             self.marks.committed = committed;
@@ -267,7 +267,7 @@ impl Writer {
     /// Lets readers find the entries on the disk: from now on the cache may drop them.
     fn publish(&self, sector: u64, entries: &[InBatch]) {
         let segment = self.active.summary.sequence;
-        let mut index = lock(&self.index);
+        let mut index = self.index.lock();
         for entry in entries {
             let place = Place {
                 segment,

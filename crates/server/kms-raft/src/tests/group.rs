@@ -12,11 +12,12 @@ use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable}
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::SnapshotResponse;
 use openraft::type_config::alias::SnapshotOf;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -37,7 +38,7 @@ pub(super) struct Link(Net, u64);
 
 impl Net {
     pub(super) fn node(&self, id: u64) -> Option<Node> {
-        self.0.lock().unwrap().get(&id).cloned()
+        self.0.lock().get(&id).cloned()
     }
 }
 
@@ -159,7 +160,7 @@ pub(super) async fn start(net: &Net, dir: &Path, id: u64) {
     let raft = Raft::new(id, config, net.clone(), log, machine)
         .await
         .unwrap();
-    net.0.lock().unwrap().insert(
+    net.0.lock().insert(
         id,
         Node {
             raft,
@@ -182,7 +183,7 @@ async fn reopen(dir: &Path, id: u64) -> Storage {
 }
 
 pub(super) async fn stop(net: &Net, id: u64) {
-    let node = net.0.lock().unwrap().remove(&id).unwrap();
+    let node = net.0.lock().remove(&id).unwrap();
     tokio::time::timeout(Duration::from_secs(20), node.raft.shutdown())
         .await
         .expect("shutdown ends")
@@ -200,7 +201,7 @@ pub(super) async fn propose(net: &Net, number: u16, command: Command) -> Outcome
         command,
     };
     for _ in 0..200 {
-        let nodes: Vec<Node> = net.0.lock().unwrap().values().cloned().collect();
+        let nodes: Vec<Node> = net.0.lock().values().cloned().collect();
         for node in nodes {
             // A leader that lost its majority keeps a write waiting; repeating the proposal has one
             // effect (B4).
@@ -216,7 +217,7 @@ pub(super) async fn propose(net: &Net, number: u16, command: Command) -> Outcome
 
 pub(super) async fn wait_equal(net: &Net) {
     for _ in 0..400 {
-        let nodes: Vec<Node> = net.0.lock().unwrap().values().cloned().collect();
+        let nodes: Vec<Node> = net.0.lock().values().cloned().collect();
         let seen: Vec<_> = nodes.iter().map(|n| n.applied.borrow().clone()).collect();
         if seen.iter().all(|a| a.index == seen[0].index) {
             assert!(seen.iter().all(|a| a.state.hash() == seen[0].state.hash()));

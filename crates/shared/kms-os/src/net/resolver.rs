@@ -1,10 +1,10 @@
 //! Name lookups through the system's resolver, with the last good addresses as a fallback.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     io,
     net::{SocketAddr, ToSocketAddrs},
-    sync::{Mutex, MutexGuard, PoisonError},
     thread,
     time::Duration,
 };
@@ -85,7 +85,7 @@ pub fn unresolved_peers() -> Vec<(String, String)> {
 }
 
 fn names() -> MutexGuard<'static, BTreeMap<String, watch::Sender<Lookups>>> {
-    NAMES.lock().unwrap_or_else(PoisonError::into_inner)
+    NAMES.lock()
 }
 
 fn system_lookup(address: &str) -> io::Result<Vec<SocketAddr>> {

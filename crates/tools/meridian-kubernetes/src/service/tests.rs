@@ -112,8 +112,9 @@ async fn serve(listener: TcpListener, model: Arc<Mutex<Model>>) {
                 let operation = target.replace("TrentService.", "");
                 let body = request.collect().await.unwrap().to_bytes();
                 let body: Value = serde_json::from_slice(&body).unwrap();
-                let (status, body) =
-                    lock(&model).respond(&operation, body["KeyId"].as_str().unwrap());
+                let (status, body) = model
+                    .lock()
+                    .respond(&operation, body["KeyId"].as_str().unwrap());
                 hyper::Response::builder()
                     .status(status)
                     .body(Full::<Bytes>::from(body.to_string()))
@@ -147,8 +148,8 @@ async fn run(steps: Vec<(Step, [Condition; 2])>) {
     };
     let mut plugin = start();
     for (step, conditions) in steps {
-        lock(&model).conditions = conditions;
-        let serves = |operation| lock(&model).serves(operation);
+        model.lock().conditions = conditions;
+        let serves = |operation| model.lock().serves(operation);
         let (expected, actual) = match step {
             Step::Call(it @ "Encrypt") => (serves(it), plugin.seal(PROBE).await.is_ok()),
             Step::Call(it @ "Decrypt") => (
@@ -162,7 +163,7 @@ async fn run(steps: Vec<(Step, [Condition; 2])>) {
             ),
             Step::Restart => {
                 plugin = start();
-                *lock(&model) = fresh();
+                *model.lock() = fresh();
                 continue;
             }
         };

@@ -7,7 +7,7 @@ use kms_types::AccountId;
 use meridian_services::{ADMINISTRATOR, ADMINISTRATOR_ID};
 use std::time::Duration;
 
-use super::{Emulation, lock};
+use super::Emulation;
 use crate::{
     client::USER_AGENT,
     credentials::ACCESS_KEY_ID,
@@ -88,7 +88,7 @@ impl Gateway {
                 .then(|| String::from_utf8_lossy(response.body()).into_owned())
         };
         let _creating = emulation.creating.lock().await;
-        if lock(&emulation.administrators).contains(&account) {
+        if emulation.administrators.lock().contains(&account) {
             return Some(true);
         }
         // An earlier attempt may have ended between the user and its policy.
@@ -108,7 +108,7 @@ impl Gateway {
         identities::await_replication(&emulation.dir, REPLICATION_WAIT)
             .await
             .ok()?;
-        lock(&emulation.administrators).insert(account);
+        emulation.administrators.lock().insert(account);
         Some(true)
     }
 }

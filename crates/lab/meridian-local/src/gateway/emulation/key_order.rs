@@ -2,19 +2,16 @@
 
 use bytes::Bytes;
 use http::Response;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::{
     collections::HashMap,
     fs::{self, OpenOptions},
     io::{self, Write},
     path::PathBuf,
-    sync::Mutex,
 };
 
-use super::{
-    lock,
-    node_call::{NodeCall, json_of, text_at, with_body},
-};
+use super::node_call::{NodeCall, json_of, text_at, with_body};
 use crate::error::{Error, io_error};
 
 /// Followed by the ARN of a page's last key.
@@ -51,7 +48,7 @@ impl KeyOrder {
     }
 
     pub(super) fn add(&self, arn: &str) {
-        let mut ranks = lock(&self.ranks);
+        let mut ranks = self.ranks.lock();
         ranks.add(arn);
         let file = OpenOptions::new()
             .create(true)
@@ -84,7 +81,7 @@ impl KeyOrder {
             let output = json_of(response.body());
             keys.extend(output.get("Keys")?.as_array()?.iter().cloned());
             let Some(next) = output.get("NextMarker") else {
-                let page = lock(&self.ranks).page(keys, after, limit as usize);
+                let page = self.ranks.lock().page(keys, after, limit as usize);
                 return Some(with_body(response, page.to_string()));
             };
             input.insert("Marker".into(), next.clone());
@@ -146,7 +143,7 @@ mod tests {
     let mut listed = Vec::new();
     let mut after = None;
                 loop {
-                    let page = lock(&open().ranks).page(keys.clone(), after.as_deref(), limit);
+                    let page = open().ranks.lock().page(keys.clone(), after.as_deref(), limit);
                     listed.extend(page["Keys"].as_array().unwrap().iter().map(|it| text_at(it, "/KeyArn").to_owned()));
                     after = text_at(&page, "/NextMarker").strip_prefix(MARKER).map(str::to_owned);
                     prop_assert_eq!(page["Truncated"] == true, after.is_some());

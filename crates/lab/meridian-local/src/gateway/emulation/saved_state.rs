@@ -6,7 +6,6 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::{sync::oneshot, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::lock;
 use crate::{
     conventions::HookStage,
     gateway::{Gateway, services::emulator_not_reset},
@@ -86,7 +85,7 @@ impl Gateway {
         let held = self.hold_requests().await;
         let reset = snapshot::reset_without_emulator(&emulation.dir, &saved.snapshot).await;
         reset.map_err(|it| it.explain())?;
-        lock(&emulation.signed_regions).clear();
+        emulation.signed_regions.lock().clear();
         // Repeated requests may make the emulator call KMS.
         drop(held);
         let Some(front) = self.services.get().cloned() else {

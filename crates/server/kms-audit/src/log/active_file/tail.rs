@@ -1,12 +1,7 @@
 //! Read access to the durable part of the active file, for copying it to another node.
 
-use std::{
-    fs::File,
-    io,
-    os::unix::fs::MetadataExt,
-    path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{fs::File, io, os::unix::fs::MetadataExt, path::Path, sync::Arc};
 
 use super::full_name::FullName;
 
@@ -36,7 +31,7 @@ pub(crate) struct SharedTail(Arc<Mutex<Option<Published>>>);
 
 impl SharedTail {
     pub(super) fn lock(&self) -> MutexGuard<'_, Option<Published>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn open(&self, directory: &Path, stem: &str) -> io::Result<Option<ActiveTail>> {

@@ -70,17 +70,14 @@ impl Clock for TestClock {
 /// Keeps who handed in which change; refuses them while it is told to.
 #[derive(Debug, Default)]
 pub(super) struct Forwarded {
-    pub(super) seen: std::sync::Mutex<Vec<(NodeId, &'static str)>>,
+    pub(super) seen: parking_lot::Mutex<Vec<(NodeId, &'static str)>>,
     pub(super) refuses: AtomicBool,
 }
 
 #[async_trait]
 impl AuditRecords for Forwarded {
     async fn record(&self, from: NodeId, proposal: &Proposal) -> bool {
-        self.seen
-            .lock()
-            .unwrap()
-            .push((from, proposal.command.name()));
+        self.seen.lock().push((from, proposal.command.name()));
         !self.refuses.load(Ordering::Relaxed)
     }
 }

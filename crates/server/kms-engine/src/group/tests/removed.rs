@@ -122,13 +122,7 @@ async fn what_a_member_forwards_is_on_record_before_it_is_proposed() {
     let answer = member.forward(&put_policy("new")).await.unwrap();
     assert!(matches!(answer, ForwardAnswer::Committed { .. }));
     let records = &cluster.node(leader).forwarded;
-    assert!(
-        records
-            .seen
-            .lock()
-            .unwrap()
-            .contains(&(follower, "PutPolicy"))
-    );
+    assert!(records.seen.lock().contains(&(follower, "PutPolicy")));
     // Nothing is proposed that cannot be recorded.
     records.refuses.store(true, Ordering::Relaxed);
     let refused = member.forward(&put_policy("unseen")).await.unwrap();

@@ -15,11 +15,8 @@ use kms_types::{
     DeploymentId, Entropy, Incarnation, KeyId, KeyOrigin, KeySpec, KeyUsage, NodeId, ProposalId,
     Region, RotationType, Timestamp,
 };
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -195,7 +192,7 @@ impl OwnRegion for Log {
     }
 
     fn confirm_time(&self, outside: Timestamp) {
-        self.confirmed.lock().unwrap().push(outside);
+        self.confirmed.lock().push(outside);
     }
 
     async fn linearizable_view(&self) -> Option<View> {
@@ -232,17 +229,17 @@ impl RegionLink for Post {
     }
 
     fn connection(&self, _: &Region) -> Option<usize> {
-        Some(*self.connection.lock().unwrap())
+        Some(*self.connection.lock())
     }
 
     async fn send(&self, to: &Region, bytes: Vec<u8>) -> Result<(), LinkError> {
-        self.sent.lock().unwrap().push((to.clone(), bytes.clone()));
-        let stalling = self.stalling.lock().unwrap().clone();
+        self.sent.lock().push((to.clone(), bytes.clone()));
+        let stalling = self.stalling.lock().clone();
         if stalling.is_some_and(|part| bytes.windows(part.len()).any(|it| it == part)) {
-            *self.stalled.lock().unwrap() += 1;
+            *self.stalled.lock() += 1;
             std::future::pending::<()>().await;
         }
-        let inbox = self.inboxes.lock().unwrap().get(to).cloned();
+        let inbox = self.inboxes.lock().get(to).cloned();
         let inbox = inbox.ok_or_else(|| LinkError::UnknownRegion(to.clone()))?;
         inbox
             .try_send(RegionInput::Message(bytes.into()))
@@ -331,11 +328,7 @@ impl Deployment {
     pub(super) fn start(mut self) -> Self {
         for (name, site) in &mut self.sites {
             let (inbox, received) = mpsc::channel(1024);
-            self.post
-                .inboxes
-                .lock()
-                .unwrap()
-                .insert(name.clone(), inbox.clone());
+            self.post.inboxes.lock().insert(name.clone(), inbox.clone());
             let driver = Driver {
                 region: name.clone(),
                 node: NODE,

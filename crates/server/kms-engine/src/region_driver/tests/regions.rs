@@ -50,14 +50,14 @@ async fn a_record_in_transit_is_repeated_only_on_another_connection_or_late() {
     world.replicate("a", "b", key);
     let record = world.state("a").register(&key).unwrap().accepted.clone();
     let framed = kms_state::encode(&*record.unwrap());
-    *world.post.stalling.lock().unwrap() = Some(framed[4..].to_vec());
-    let copies = |w: &Deployment| *w.post.stalled.lock().unwrap();
+    *world.post.stalling.lock() = Some(framed[4..].to_vec());
+    let copies = |w: &Deployment| *w.post.stalled.lock();
     world.until("it is sent", |w| copies(w) > 0).await;
     // Three repeats fall due in this time.
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(copies(&world), 1);
 
-    *world.post.connection.lock().unwrap() += 1;
+    *world.post.connection.lock() += 1;
     tokio::time::sleep(Duration::from_millis(1_000)).await;
     assert_eq!(copies(&world), 2);
 
@@ -198,7 +198,7 @@ async fn garbage_in_the_inbox_is_counted_and_harms_nothing() {
         let garbage = vec![0xa5; length * 7].into();
         inbox.send(RegionInput::Message(garbage)).await.unwrap();
     }
-    let old: Vec<_> = world.post.sent.lock().unwrap().clone();
+    let old: Vec<_> = world.post.sent.lock().clone();
     for (_, signed) in old {
         inbox
             .send(RegionInput::Message(signed.into()))

@@ -39,7 +39,7 @@ impl Provider {
         let issuers = OidcIssuers::new(&[entry]);
         let keys = vec![self.jwk.clone()];
         let issuer = issuers.0.values().next().unwrap();
-        *issuer.keys.write().unwrap() = Arc::new(JwkSet { keys });
+        *issuer.keys.write() = Arc::new(JwkSet { keys });
         issuers
     }
 }

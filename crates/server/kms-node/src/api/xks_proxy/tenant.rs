@@ -5,13 +5,11 @@ use kms_http::{SignatureError, sigv4::verify_for_service};
 use kms_os::file::read_secret;
 use kms_types::{KeyId, Principal, ServicePrincipal, Timestamp};
 use kms_xks::{ErrorName, SERVICE, XksError, proxy::KeyUsage};
+use parking_lot::{Mutex, RwLock};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    sync::{
-        Mutex, PoisonError, RwLock,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 use tokio::time::Instant;
 use zeroize::Zeroizing;
@@ -63,7 +61,7 @@ impl Tenant {
         let read = read(&self.file);
         let was_unusable = self.is_file_unusable.swap(read.is_err(), Relaxed);
         match read {
-            Ok(secrets) => *self.secrets.write().unwrap_or_else(PoisonError::into_inner) = secrets,
+            Ok(secrets) => *self.secrets.write() = secrets,
             Err(_) if was_unusable => {}
             Err(error) => tracing::warn!(
                 error,
@@ -79,7 +77,7 @@ impl Tenant {
         body: &[u8],
         now: Timestamp,
     ) -> Result<String, SignatureError> {
-        let secrets = self.secrets.read().unwrap_or_else(PoisonError::into_inner);
+        let secrets = self.secrets.read();
         verify_for_service(head, body, SERVICE, now, |id| {
             Some(secrets.get(id)?.as_str())
         })
@@ -95,7 +93,7 @@ impl Tenant {
 
     /// Counts a verified request.
     pub(super) fn admit(&self) -> Result<(), XksError> {
-        let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bucket = self.bucket.lock();
         match bucket.take(self.rate, Instant::now()) {
             true => Ok(()),
             false => Err(ErrorName::Throttling.because("the prefix has exceeded its request rate")),

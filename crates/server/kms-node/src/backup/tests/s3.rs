@@ -2,12 +2,13 @@
 
 use kms_archive::{Archive, AwsEnvironment, BucketOptions};
 use kms_types::Timestamp;
+use parking_lot::Mutex;
 use std::{
     fs,
     hash::{DefaultHasher, Hash, Hasher},
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -51,7 +52,7 @@ impl FaultyS3 {
     }
 
     pub(super) fn set_faults(&self, seed: Option<u64>) {
-        *self.fault_seed.lock().unwrap() = seed;
+        *self.fault_seed.lock() = seed;
     }
 
     async fn serve(&self, stream: TcpStream) -> io::Result<()> {
@@ -68,7 +69,7 @@ impl FaultyS3 {
         let words: Vec<&str> = head.split(' ').collect();
         let method = words[0];
         let target = words[1];
-        let fault = self.fault_seed.lock().unwrap().map(|seed| {
+        let fault = self.fault_seed.lock().map(|seed| {
             let mut hasher = DefaultHasher::new();
             (seed, method, target).hash(&mut hasher);
             hasher.finish() % 12

@@ -9,10 +9,8 @@ use kms_pki::certificate_from_pem;
 use kms_state::{Backend, KeyStore, State, decode, encode};
 use kms_transport::{TokenHandler, async_trait};
 use kms_types::{ConnectionState, KeyArn, NodeId};
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
@@ -93,7 +91,7 @@ impl Clusters {
     /// Logs out of the tokens of stores that were disconnected.
     pub(super) fn close_unused(&self) {
         for cluster in &self.clusters {
-            let mut in_use = cluster.in_use();
+            let mut in_use = cluster.in_use.lock();
             // Read under the lock, so that it is no older than the view that made the session.
             if cluster.store_in(&self.group.applied().state).is_none() {
                 *in_use = InUse::default();
@@ -132,7 +130,8 @@ impl Clusters {
             match reply {
                 Some(Ok(bytes)) => {
                     if let Some(cluster) = cluster.filter(|_| node != first || node == own) {
-                        cluster.in_use().detour = (node != own).then(|| (node, Instant::now()));
+                        cluster.in_use.lock().detour =
+                            (node != own).then(|| (node, Instant::now()));
                     }
                     return Ok(bytes);
                 }
@@ -156,7 +155,7 @@ impl Clusters {
 
     fn session(&self, cluster: &Cluster, store: &KeyStore) -> Result<Arc<Session>, TokenError> {
         let connection = (store.id.clone(), store.connections);
-        let mut in_use = cluster.in_use();
+        let mut in_use = cluster.in_use.lock();
         if let Some((_, session)) = in_use.session.as_ref().filter(|(of, _)| *of == connection) {
             return Ok(session.clone());
         }
@@ -238,7 +237,7 @@ impl Cluster {
 
     /// Who is asked first, if not this node. Now and then one call tries here again.
     fn helper(&self) -> Option<NodeId> {
-        let mut in_use = self.in_use();
+        let mut in_use = self.in_use.lock();
         let (node, tried) = in_use.detour.as_mut()?;
         if tried.elapsed() < DETOUR {
             return Some(*node);
@@ -253,10 +252,6 @@ impl Cluster {
             .and_then(|token| token.require_key_store())
             .map(|()| Vec::new().into())
             .inspect_err(|error| tracing::warn!(cluster = self.config.id, %error, "no token"))
-    }
-
-    fn in_use(&self) -> MutexGuard<'_, InUse> {
-        self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,11 +5,8 @@ use futures::future::join_all;
 use kms_engine::{bootstrap::is_founder, rounds::next_round};
 use kms_pkcs11::TokenError;
 use kms_rootkey::Opener;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{opening, secret_for};
 use crate::{
@@ -42,7 +39,7 @@ impl RootTokens {
 
     /// The labels of those that open the file.
     pub(crate) fn holding(&self) -> Vec<String> {
-        let outcomes = self.outcomes();
+        let outcomes = self.outcomes.lock();
         let holding = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
         holding.map(|(label, _)| label.clone()).collect()
     }
@@ -61,7 +58,7 @@ impl RootTokens {
                 "token `{label}` cannot unlock the root key: {error}{advice}"
             ))
         };
-        self.outcomes().iter().filter_map(alarm).collect()
+        self.outcomes.lock().iter().filter_map(alarm).collect()
     }
 
     /// Runs until it is dropped.
@@ -93,7 +90,10 @@ impl RootTokens {
             if outcome == Err(TokenError::KeyNotFound) {
                 session = None;
             }
-            let before = self.outcomes().insert(token.label.clone(), outcome.clone());
+            let before = self
+                .outcomes
+                .lock()
+                .insert(token.label.clone(), outcome.clone());
             match &outcome {
                 _ if before.as_ref() == Some(&outcome) => {}
                 Ok(()) => tracing::info!(token = token.label, "the token can unlock the root key"),
@@ -130,9 +130,5 @@ impl RootTokens {
             return self.files.unlock(opener).await.map_err(TokenError::Module);
         }
         Err(TokenError::WrongPin)
-    }
-
-    fn outcomes(&self) -> MutexGuard<'_, BTreeMap<String, Result<(), TokenError>>> {
-        self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
