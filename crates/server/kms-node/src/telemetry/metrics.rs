@@ -387,20 +387,14 @@ fn leader(page: &mut Page, link: &LinkStatus) {
         "Longest time that a pending rotation has waited for other Regions.",
         whole(longest) / 1e3,
     );
-    for (name, help) in [
-        (
-            "meridian_region_messages_total",
-            "Messages from other Regions, by outcome.",
-        ),
-        (
-            "meridian_region_letters_total",
-            "Deprecated name of meridian_region_messages_total.",
-        ),
-    ] {
-        page.family(name, Kind::Counter, help);
-        page.sample(name, &[("result", "taken")], whole(messages.0));
-        page.sample(name, &[("result", "refused")], whole(messages.1));
-    }
+    let name = "meridian_region_messages_total";
+    page.family(
+        name,
+        Kind::Counter,
+        "Messages from other Regions, by outcome.",
+    );
+    page.sample(name, &[("result", "taken")], whole(messages.0));
+    page.sample(name, &[("result", "refused")], whole(messages.1));
     page.family(
         "meridian_region_alarms_total",
         Kind::Counter,
@@ -516,21 +510,15 @@ fn peers<'a>(page: &mut Page, peers: impl Iterator<Item = (&'a str, &'a PeerStat
         "Rotations that wait for the peer.",
         |status| Some(whole(status.rotations_waiting)),
     );
-    for (name, help) in [
-        (
-            "meridian_region_peer_messages_refused_total",
-            "Rejected messages that claimed to be from the peer, by reason.",
-        ),
-        (
-            "meridian_region_peer_letters_refused_total",
-            "Deprecated name of meridian_region_peer_messages_refused_total.",
-        ),
-    ] {
-        page.family(name, Kind::Counter, help);
-        for (region, status) in peers.clone() {
-            for (reason, count) in &status.refused {
-                page.sample(name, &[("peer", region), ("reason", reason)], whole(*count));
-            }
+    let name = "meridian_region_peer_messages_refused_total";
+    page.family(
+        name,
+        Kind::Counter,
+        "Rejected messages that claimed to be from the peer, by reason.",
+    );
+    for (region, status) in peers {
+        for (reason, count) in &status.refused {
+            page.sample(name, &[("peer", region), ("reason", reason)], whole(*count));
         }
     }
 }
@@ -622,7 +610,6 @@ mod tests {
             "meridian_region_peer_lag_entries{peer=\"eu-west-1\"} 4",
             "meridian_region_peer_canary_age_seconds{peer=\"eu-west-1\"} 2.5",
             "meridian_region_peer_messages_refused_total{peer=\"eu-west-1\",reason=\"removed\"} 7",
-            "meridian_region_peer_letters_refused_total{peer=\"eu-west-1\",reason=\"removed\"} 7",
         ] {
             assert!(
                 page.0.lines().any(|found| found == line),
