@@ -1,11 +1,9 @@
 """Observes commands, flags and environment variables.
 
 The zsh completion script lists every command and flag, hidden ones included. `--help` adds required flags,
-defaults and environment variables. Hidden aliases appear in neither, so the binary is asked about each name of the
-snapshot that is missing.
+defaults and environment variables.
 """
 
-import collections
 import re
 
 from compat.interface import snapshot
@@ -43,9 +41,7 @@ def observe(program: Program) -> snapshot.Surface:
                 commands |= {f"{command} {flag} defaults to {value}" for value in defaults}
     binary = settings.BINARY.read_bytes()
     environment |= {f"{name} is read" for name in UNLISTED_VARIABLES if name.encode() in binary}
-    surface = {"commands": commands, "environment": environment}
-    add_hidden_aliases(program, surface, snapshot.promised("commands"))
-    return surface
+    return {"commands": commands, "environment": environment}
 
 
 def completions(script: str) -> dict[str, list[str]]:
@@ -109,32 +105,3 @@ def options(text: str) -> dict[str, str]:
     section = text.partition("\nOptions:\n")[2].partition("\nExample")[0]
     parts = re.split(r"(?m)^ {2}(?:-\w, | {4})(--[\w-]+)", section)[1:]
     return {flag: " ".join(description.split()) for flag, description in zip(parts[::2], parts[1::2], strict=True)}
-
-
-def add_hidden_aliases(program: Program, surface: snapshot.Surface, promised: set[str]) -> None:
-    """Gives a name of the snapshot that has become a hidden alias the facts of its new name."""
-    by_command = collections.defaultdict(set)
-    for fact in promised:
-        command, flag = re.findall(r"^(.*?)(?: (-\S+) .*| <\d+> .*)?$", fact)[0]
-        by_command[command].add(flag)
-
-    def alias(old: str, new: str) -> None:
-        for facts in surface.values():
-            facts |= {re.sub(rf"{re.escape(new)}(?= |$)", old, fact) for fact in facts}
-
-    commands = surface["commands"]
-    for command, flags in sorted(by_command.items()):
-        words = command.split()[1:]
-        if command not in commands:
-            result = program.run(*words, "--help")
-            if result.returncode != 0:
-                continue
-            alias(command, re.findall(r"Usage: (meridian(?: [a-z][\w-]*)*)", result.stdout)[0])
-        for flag in flags - {""}:
-            if {f"{command} {flag} takes a value", f"{command} {flag} takes no value"} & commands:
-                continue
-            result = program.run(*words, flag, "--help")
-            if result.returncode == 0:
-                commands.add(f"{command} {flag} takes no value")
-            elif new := re.search(r"a value is required for '(--[\w-]+)", result.stderr):
-                alias(f"{command} {flag}", f"{command} {new[1]}")

@@ -28,7 +28,8 @@ def main() -> None:
                 runs.append(observe(name, pathlib.Path(directory)))
         for section in OBSERVERS[name].sections:
             stable = set.intersection(*(surface[section] for surface in runs))
-            print(f"  {section}: {snapshot.add(section, stable)} added, {len(snapshot.breaks(section, stable))} broken")
+            broken = snapshot.breaks(snapshot.read(section), stable)
+            print(f"  {section}: {snapshot.add(section, stable)} added, {len(broken)} broken")
     for command in unobserved_commands():
         print(f"no observer runs `meridian {command} --json`")
 
