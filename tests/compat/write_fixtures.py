@@ -19,13 +19,13 @@ import tempfile
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1]))
 
 from compat.migration import interrupted
-from compat.stored import archive, key_stores, recovery, restrictions, services, theft, watch
+from compat.stored import archive, emulation, files, key_stores, recovery, restrictions, services, theft, watch
 from compat.stored.calls import to_json
 from compat.stored.clock import Clock
 from compat.stored.content import CONTEXT, MESSAGE, Content
 from compat.stored.deployment import FIXTURE_ROOT, HOME, NODE, REMOVED, REPLICA, WITNESS, LocalCluster, ProductionRegion
 from compat.stored.fixture import DEPLOYMENT, MANIFEST
-from harness import releases
+from harness import releases, settings
 from harness.cluster import wait_until
 from harness.key_stores import write_secret
 
@@ -99,10 +99,10 @@ def write_production(release: str, root: pathlib.Path) -> Content:
         if since("01c2dc39", release):
             create_backup(region, root / "manual-backups")
     if since("01c2dc39", release):
-        files = sorted([*root.rglob("*.backup"), *root.rglob("*.changes")])
+        backups = sorted([*root.rglob("*.backup"), *root.rglob("*.changes")])
         content.details["backups"] = {
             str(file.relative_to(root)): json.loads(region.run("backup", "show", file, "--json").stdout)
-            for file in files
+            for file in backups
         }
     if has_backups:
         passphrase = write_secret(root / "passphrase", "the passphrase of a fixture\n")
@@ -252,13 +252,13 @@ def configure_by_hand(release: str, region: ProductionRegion) -> None:
         local = LocalCluster(pathlib.Path(scratch, "local"), region.binary, region.clock)
         generate_without_data(local, "--regions", HOME, "--nodes", 1, "--port", first_port(release) + 40)
         node = local.directory / HOME / "node-1"
-        for folder, files in {
+        for folder, patterns in {
             NODE: ["pki/ca.pem", f"{HOME}/*.key", f"{HOME}/node-1/node.pem", f"{HOME}/node-1/node.key"],
             "operator": ["pki/ca.pem", "pki/operator.*"],
             "authority": ["pki/ca.*"],
         }.items():
             (region.directory / folder).mkdir(0o700, parents=True)
-            for file in (file for pattern in files for file in local.directory.glob(pattern)):
+            for file in (file for pattern in patterns for file in local.directory.glob(pattern)):
                 shutil.copy(file, region.directory / folder)
         text = (node / "meridian.toml").read_text().split("[local]")[0]
         for source in (node, node.parent, local.directory / "pki"):
@@ -288,11 +288,17 @@ KINDS = {
     "recovery": (write_recovery, "33660dee"),
     "theft": (write_theft, "1b2fee98"),
 }
+# The kinds that have a manifest of their own.
+OTHER_KINDS = {emulation.KIND: (emulation.write, "57ab45ca"), files.KIND: (files.write, "57ab45ca")}
 
 
 def write(release: str, kind: str) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         root = pathlib.Path(scratch)
+        if kind in OTHER_KINDS:
+            settings.BINARY = releases.binary(release)
+            OTHER_KINDS[kind][0](release, root)
+            return
         content = KINDS[kind][0](release, root)
         manifest = {
             "kind": kind,
@@ -311,14 +317,14 @@ def write(release: str, kind: str) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("release", choices=RELEASES)
-    parser.add_argument("--kind", choices=[*KINDS, interrupted.NAME], help="write only this fixture of the release")
+    parser.add_argument("--kind", choices=[*KINDS, *OTHER_KINDS, interrupted.NAME], help="write only this fixture")
     arguments = parser.parse_args()
     if arguments.kind == interrupted.NAME:
         if arguments.release != interrupted.RELEASE:
             parser.error(f"only {interrupted.RELEASE} has a fixture of this kind")
         interrupted.write()
         return
-    kinds = [kind for kind, (_, first) in KINDS.items() if since(first, arguments.release)]
+    kinds = [kind for kind, (_, first) in (KINDS | OTHER_KINDS).items() if since(first, arguments.release)]
     if arguments.kind and arguments.kind not in kinds:
         parser.error(f"release {arguments.release} has only these kinds of fixture: {', '.join(kinds)}")
     for kind in [arguments.kind] if arguments.kind else kinds:

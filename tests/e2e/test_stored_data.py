@@ -32,6 +32,7 @@ BACKUP_HEADERS = {
     "01c2dc39": {"keys": 18, "log_index": 131, "identity_records": 18},
     "33660dee": {"keys": 18, "log_index": 152, "identity_records": 19},
     "1b2fee98": {"keys": 18, "log_index": 140, "identity_records": 19},
+    "57ab45ca": {"keys": 18, "log_index": 130, "identity_records": 19},
 }
 
 

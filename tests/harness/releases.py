@@ -18,6 +18,7 @@ COMMITS = {
     "01c2dc39": "01c2dc3908746388d8eb20b33a8c5eb16d27dd71",
     "33660dee": "33660dee7e7b6f60d0840b7dae372ab5055169bc",
     "1b2fee98": "1b2fee984936eab330900b65be52646762871ae0",
+    "57ab45ca": "57ab45ca27770e49281aba641ee62b728cdaeef3",
 }
 LATEST = list(COMMITS)[-1]
 

@@ -1,12 +1,7 @@
-"""The directory of `MERIDIAN_PERSIST`, as a killed `meridian local emulate` has left it.
-
-PYTHONPATH=tests .venv/bin/python -m compat.stored.emulation RELEASE   writes its fixture with the current build
-"""
+"""The directory of `MERIDIAN_PERSIST`, as a killed `meridian local emulate` has left it."""
 
 import json
 import pathlib
-import sys
-import tempfile
 from typing import Any
 
 from compat.stored import archive
@@ -24,6 +19,7 @@ WORDS = ("orders", "invoices", "tokens", "audit")
 
 
 def write(release: str, home: pathlib.Path) -> None:
+    """Writes the fixture with `settings.BINARY`."""
     root = home / "fixture"
     manifest: dict[str, Any] = {"written_at": Clock().now().isoformat(), "regions": {}}
     with network.isolated(home), Emulation(home).ready(MERIDIAN_PERSIST=root / VOLUME):
@@ -38,8 +34,3 @@ def write(release: str, home: pathlib.Path) -> None:
     for path in root.glob(f"{VOLUME}/meridian/aws/*"):
         path.unlink()
     archive.pack(root, archive.path_of(release, KIND))
-
-
-if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as scratch:
-        write(sys.argv[1], pathlib.Path(scratch))
