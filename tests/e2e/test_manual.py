@@ -8,8 +8,7 @@ import subprocess
 
 import pytest
 
-from compat.walkthroughs import copies
-from harness import settings
+from harness import releases, settings
 from harness.cluster import meridian
 from manual import commands, pages
 from reference.commands import help_text, subcommands
@@ -165,7 +164,7 @@ def test_only_the_upgrade_guides_name_a_release_by_its_commit():
     user_pages = [
         it for it in PAGES if it.parent.name not in internal and it.name not in ("upgrade.md", "migration.md")
     ]
-    commits = "|".join(copies.WALKTHROUGHS)
+    commits = "|".join(releases.COMMITS)
     assert [it.name for it in [*user_pages, settings.ROOT / "README.md"] if re.search(commits, it.read_text())] == []
 
 

@@ -1,1 +1,1 @@
-"""The deployment walkthroughs of each release's manual, which tests/e2e/test_release_walkthroughs.py runs."""
+"""The deployment walkthroughs of the last release's manual, which tests/e2e/test_release_walkthroughs.py runs."""

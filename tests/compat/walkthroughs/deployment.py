@@ -5,11 +5,12 @@ The manuals' addresses exist only on the loopback interface of the shell's priva
 
 import configparser
 import dataclasses
+import json
 import pathlib
 import shlex
 import shutil
 
-from compat.walkthroughs import copies
+from compat.walkthroughs import blocks
 from harness import debian
 from harness.cluster import wait_until
 from manual import commands
@@ -37,26 +38,31 @@ THREE_REGIONS = [
 
 
 class WalkthroughDeployment:
-    def __init__(self, shell: Shell, nodes: list[Node], scheme: str = "https", health_port: int = 8102) -> None:
-        self.shell, self.nodes, self.scheme, self.health_port = shell, nodes, scheme, health_port
+    def __init__(self, shell: Shell, nodes: list[Node]) -> None:
+        self.shell, self.nodes = shell, nodes
         self.output = shell.cwd / "deployment"
         self.curl = debian.program("curl", "curl")
         self.jobs: dict[Node, Job] = {}
         # A person types slowly enough for an election to end. The releases' own tests also retry instead.
         shell.export(AWS_MAX_ATTEMPTS=8)
 
-    def load(self, release: str, walkthrough: str) -> None:
+    def load(self, walkthrough: str) -> None:
         """Makes the walkthrough's commands pending, without the shell's usual replacement of hosts and paths."""
-        self.shell.pending += commands.split(copies.path(release, walkthrough).read_text())
+        self.shell.pending += commands.split(blocks.text(walkthrough))
 
-    def paste(self, release: str, walkthrough: str) -> str:
+    def paste(self, walkthrough: str) -> str:
         """Runs a walkthrough for one machine, where each server has a terminal of its own."""
-        self.load(release, walkthrough)
-        output = ""
+        self.load(walkthrough)
+        output, recovery = "", None
         while self.shell.pending:
             command = self.shell.pending.pop(0)
             if command.startswith("meridian server"):
                 self._start(next(node for node in self.nodes if node.name in command), command)
+                if recovery and len(self.jobs) == len(self.nodes):
+                    self.shell.run(f"wait {recovery.pid}")
+                    assert "Recovered." in recovery.log.read_text()
+            elif command.startswith("meridian recover"):
+                recovery = self._start_recovery(command)
             else:
                 output += self.shell.run(command)
         return output
@@ -94,7 +100,7 @@ class WalkthroughDeployment:
         """Every node is ready, and every data node decrypts what the first one encrypts with a new key."""
         for node in self.nodes:
             self._wait_for_200(node, "ready")
-        clients = [NodeClient(self.shell, node, self.scheme) for node in self.nodes if node.region != WITNESS]
+        clients = [NodeClient(self.shell, node) for node in self.nodes if node.region != WITNESS]
         for client in clients:
             client.wait_for_credential()
         first = clients[0]
@@ -108,12 +114,20 @@ class WalkthroughDeployment:
             client.wait_enabled(key, client.node.region)
             assert client.decrypts(ciphertext, client.node.region), f"{client.node.name} cannot decrypt"
 
+    def _start_recovery(self, command: str) -> Job:
+        """The flag takes the place of typing the plan's id. The command then waits for the nodes."""
+        plan = json.loads(self.shell.run(f"{command} --json", code=1))["plan"]["id"]
+        job = self.shell.start(f"{command} --confirm {plan}")
+        wait_until(lambda: "Copy each directory" in job.log.read_text(), f"the directories exist; see {job.log}")
+        self.output = self.shell.cwd / "recovered"
+        return job
+
     def _start(self, node: Node, command: str) -> None:
         self.jobs[node] = self.shell.start(command)
         self._wait_for_200(node, "health")
 
     def _wait_for_200(self, node: Node, path: str) -> None:
-        probe = f"{self.curl} -s -m 10 -o /dev/null -w '%{{http_code}}' http://{node.host}:{self.health_port}/{path}"
+        probe = f"{self.curl} -s -m 10 -o /dev/null -w '%{{http_code}}' http://{node.host}:8102/{path}"
         job = self.jobs[node]
 
         def responds() -> bool:
@@ -126,12 +140,12 @@ class WalkthroughDeployment:
 class NodeClient(Kms):
     """Sends every request to one node."""
 
-    def __init__(self, shell: Shell, node: Node, scheme: str) -> None:
+    def __init__(self, shell: Shell, node: Node) -> None:
         super().__init__(shell)
-        self.node, self.scheme = node, scheme
+        self.node = node
 
     def endpoint(self, region: str) -> str:
-        return f"{self.scheme}://{self.node.host}:8101"
+        return f"https://{self.node.host}:8101"
 
     def wait_for_credential(self) -> None:
         """Other Regions receive the credential from the identity home."""
