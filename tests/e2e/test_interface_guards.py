@@ -9,13 +9,11 @@ import urllib.parse
 import pytest
 
 from harness import settings
-from harness.audit import records
 from harness.clients import gateway
 from harness.cluster import Cluster, meridian
 from harness.fixtures import serve
-from harness.guest import operator
 
-HOME, SECOND, THIRD = settings.REGIONS
+HOME, SECOND, _ = settings.REGIONS
 ASSUME_YES = "MERIDIAN_LOCAL_ASSUME_YES"
 EXAMPLE = settings.ROOT / "deploy" / "meridian.toml"
 SERVICE = """
@@ -79,24 +77,12 @@ def test_the_variable_confirms_clock_advance_and_wipe_but_not_in_the_console(sin
     assert not list(single.data_dir.rglob("root.key"))
 
 
-def test_lose_keys_gives_up_the_keys_of_a_removed_region(regions):
-    for region in (SECOND, THIRD):
-        gateway(regions, region).create_key(MultiRegion=True)
-
-    # `region remove` needs the name of the Region beside the flag.
-    remove = ("remove", THIRD, "--in", HOME, "--lose-keys")
-    refused(operator(regions, *remove, check=False), f"--confirm {THIRD}")
-    refused(operator(regions, *remove, "--confirm", SECOND, check=False), f"`{SECOND}`")
-    assert gateway(regions, THIRD).list_keys()["Keys"]
-    operator(regions, *remove, "--confirm", THIRD)
-    removals = [record for record in records(regions) if record["eventName"] == "RegionRemove"]
-    assert [record["requestParameters"]["loseKeys"] for record in removals] == [True]
-
-    # `local remove-region` needs the flag alone. The variable does not replace it.
-    refused(regions.local("remove-region", SECOND, env=assuming("1"), check=False), "1 key", "--lose-keys")
-    refused(regions.local("remove-region", SECOND, "--lose-keys", "--confirm", HOME, check=False), "1 key")
+def test_the_variable_does_not_confirm_the_removal_of_a_region_with_keys(regions):
+    gateway(regions, SECOND).create_key(MultiRegion=True)
+    refused(regions.local("remove-region", SECOND, env=assuming("1"), check=False), "1 key", f"--confirm {SECOND}")
+    refused(regions.local("remove-region", SECOND, "--confirm", HOME, check=False), "1 key")
     assert gateway(regions, SECOND).list_keys()["Keys"]
-    regions.local("remove-region", SECOND, "--lose-keys")
+    regions.local("remove-region", SECOND, "--confirm", SECOND)
     assert SECOND not in regions.data_regions()
 
 

@@ -40,9 +40,6 @@ pub struct RemoveRegionArgs {
     region: Region,
     #[command(flatten)]
     confirm: ConfirmArgs,
-    /// The same as `--confirm REGION`.
-    #[arg(long, hide = true)]
-    lose_keys: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -109,18 +106,7 @@ pub(super) async fn add(args: &AddRegionArgs) -> Result<(), Error> {
 /// Runs `local remove-region`.
 pub(super) async fn remove(args: &RemoveRegionArgs) -> Result<(), Error> {
     let dir = args.output.data_dir()?;
-    let confirm = match args.lose_keys {
-        true => args.confirm.or_typed(&args.region),
-        false => args.confirm.clone(),
-    };
-    turn_out(&dir, &args.region, &confirm)
-        .await
-        .map_err(|error| match error {
-            Error::Operator(OperatorError::Confirm(error)) => {
-                error.with_alternative("with --lose-keys".to_owned()).into()
-            }
-            error => error,
-        })?;
+    turn_out(&dir, &args.region, &args.confirm).await?;
     let text = format!(
         "{} is removed; its nodes have stopped and its data is deleted",
         args.region

@@ -5,7 +5,7 @@ use clap::Args;
 use kms_admin::{
     access::{Access, Contact},
     admin_messages::{self as messages, cost_request::Command},
-    confirm::{ConfirmArgs, Cost},
+    confirm::ConfirmArgs,
     node_file::Role,
 };
 use kms_os::{error::io_error, file::write_output, say};
@@ -72,10 +72,6 @@ pub struct RemoveArgs {
     /// Proceed without a majority of voting Regions.
     #[arg(long = "unsafe")]
     unsafe_removal: bool,
-    /// Accept the loss of the keys that only this Region holds. You must confirm with the Region's
-    /// name.
-    #[arg(long, hide = true)]
-    lose_keys: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -204,10 +200,6 @@ pub(super) async fn link(args: &LinkArgs) -> Result<(), Failure> {
 
 /// Runs `region remove`.
 pub(super) async fn remove(args: &RemoveArgs) -> Result<(), Failure> {
-    let confirm = match args.lose_keys {
-        true => ConfirmArgs::typed(args.confirm.of(&cost_of_losing_keys(args))?),
-        false => args.confirm.clone(),
-    };
     let access = args.asked.access.open()?;
     let mut leader = access
         .leader(args.asked.region(&access, &args.region).as_ref())
@@ -218,7 +210,10 @@ pub(super) async fn remove(args: &RemoveArgs) -> Result<(), Failure> {
         ..messages::RegionRemoveRequest::default()
     };
     let command = Command::RegionRemove(request.clone());
-    request.confirmation = confirm.of_command(&mut leader, command.clone()).await?;
+    request.confirmation = args
+        .confirm
+        .of_command(&mut leader, command.clone())
+        .await?;
     let views = access.views().await.unwrap_or_default();
     if let Some(view) = views.iter().find(|it| it.region == args.region.as_str()) {
         view.identity.warn_before_removal();
@@ -233,18 +228,6 @@ pub(super) async fn remove(args: &RemoveArgs) -> Result<(), Failure> {
     print_change(&reply, args.asked.json);
     print_outlook(access, After::Removal(&args.region)).await;
     Ok(())
-}
-
-/// The losses that `--lose-keys` asks to accept, whichever keys the Region holds.
-fn cost_of_losing_keys(args: &RemoveArgs) -> Cost {
-    let name = args.region.to_string();
-    let mut losses = vec![format!(
-        "keys that only `{name}` holds are lost, with everything that was encrypted under them"
-    )];
-    if args.unsafe_removal {
-        losses.push("changes that the unreachable Regions have agreed on may be lost".to_owned());
-    }
-    Cost { losses, name }
 }
 
 /// Runs `region withdraw`.
