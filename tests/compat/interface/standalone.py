@@ -94,7 +94,7 @@ def observe_long(program: Program) -> snapshot.Surface:
     """The built-in drill, the benchmarks and the twin of an account."""
     recorder = Recorder(program, "output-long")
     small = ["--quick", "--nodes", 1, "--rate", 5]
-    recorder.run("drill region-loss", *small, "--seed", 1, "--part", "heir=ap-southeast-2")
+    recorder.run("drill region-loss", *small, "--seed", 1, "--part", "successor=ap-southeast-2")
     recorder.run("bench", "--seconds", 0.1, "--connections", 1)
     recorder.run("bench operations", "--seconds", 0.1, "--only", "HMAC_256")
     recorder.run("bench restore", "--keys", 10, "--clients", 2)

@@ -139,7 +139,7 @@ pub struct Findings {
     pub disturbances: Vec<Disturbance>,
     /// Every figure, once the steps are over.
     pub measures: Vec<Measure>,
-    /// The same by their old names, and what only some drills have.
+    /// The same by name, and what only some drills have.
     pub figures: Figures,
     /// Acknowledged changes, and those that are missing.
     pub rpo: Rpo,

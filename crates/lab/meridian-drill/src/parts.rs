@@ -2,7 +2,6 @@
 
 use kms_types::Region;
 use meridian_local::{layout::Cluster, target::Selector};
-use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
@@ -13,7 +12,7 @@ use crate::{
 /// The Region of each part.
 pub type Parts = BTreeMap<String, Region>;
 
-/// The part that takes over, with the name that it had in earlier versions: both are understood.
+/// The names of the part that takes over. Stored drill files may call it `heir`.
 const SUCCESSOR: [&str; 2] = ["successor", "heir"];
 
 /// The Region that takes over, where the definition has such a part.
@@ -21,28 +20,11 @@ pub fn successor(parts: &Parts) -> Option<&Region> {
     SUCCESSOR.iter().find_map(|name| parts.get(*name))
 }
 
-/// Serializes the parts of a report. The part that takes over appears under both of its names, so
-/// that programs which read either one find it.
-pub(crate) fn serialize_with_both_names<S: Serializer>(
-    parts: &BTreeMap<String, String>,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    let mut all = parts.clone();
-    if let Some(region) = SUCCESSOR.iter().find_map(|name| parts.get(*name)) {
-        for name in SUCCESSOR {
-            all.entry(name.to_owned()).or_insert_with(|| region.clone());
-        }
-    }
-    all.serialize(serializer)
-}
-
 /// The part of a definition that a flag names; nothing if there is none.
 pub fn named<'a>(definition: &'a mut Definition, name: &str) -> Option<&'a mut Part> {
-    // The flag may have the one name and the definition the other.
-    let is_successor = SUCCESSOR.contains(&name) && !definition.parts.contains_key(name);
-    let known = |other: &&&str| definition.parts.contains_key(**other);
-    let name = match SUCCESSOR.iter().find(known) {
-        Some(other) if is_successor => other,
+    let known = |other: &&str| definition.parts.contains_key(*other);
+    let name = match name {
+        "successor" => SUCCESSOR.into_iter().find(known)?,
         _ => name,
     };
     definition.parts.get_mut(name)
@@ -238,13 +220,15 @@ mod tests {
     }
 
     #[test]
-    fn successor_is_found_by_both_of_its_names() {
-        for (text, flag) in [("successor = 2", "heir"), ("heir = 2", "successor")] {
+    fn a_file_may_call_the_successor_heir() {
+        for text in ["successor = 2", "heir = 2"] {
             let mut definition = definition(text);
             let parts = assign(&definition, &regions()).unwrap();
             assert_eq!(successor(&parts).map(Region::as_str), Some("eu-west-1"));
-            assert_eq!(named(&mut definition, flag), Some(&mut Part::Number(2)));
+            let part = named(&mut definition, "successor");
+            assert_eq!(part, Some(&mut Part::Number(2)));
             assert_eq!(named(&mut definition, "lost"), None);
         }
+        assert_eq!(named(&mut definition("successor = 2"), "heir"), None);
     }
 }

@@ -54,7 +54,6 @@ pub struct Report {
     /// What it ran on.
     pub cluster: ClusterShape,
     /// The definition's parts, and the Region that each of them was.
-    #[serde(serialize_with = "crate::parts::serialize_with_both_names")]
     pub parts: BTreeMap<String, String>,
     /// The part `lost`: the Region that was lost.
     #[serde(skip_serializing_if = "Option::is_none")]
