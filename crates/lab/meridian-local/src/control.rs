@@ -107,16 +107,8 @@ pub async fn report(dir: &DataDir) -> Result<Report, Error> {
 
 /// Like [`report`], but first waits a short time for every node to reach `state`.
 pub(crate) async fn report_when(dir: &DataDir, state: AwaitedState) -> Result<Report, Error> {
-    notify(dir, &Request::AwaitNodes { state }).await?;
+    request(dir, &Request::AwaitNodes { state }).await?;
     report(dir).await
-}
-
-/// Sends a request that only saves time, and that the supervisor of an earlier release refuses.
-pub(crate) async fn notify(dir: &DataDir, optional: &Request) -> Result<(), Error> {
-    match request(dir, optional).await {
-        Ok(_) | Err(Error::Cluster(ClusterError::SupervisorRefused(_))) => Ok(()),
-        Err(error) => Err(error),
-    }
 }
 
 /// Lists the requests that the gateway has seen, from the one after id `after` on.

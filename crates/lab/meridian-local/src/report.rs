@@ -30,13 +30,10 @@ pub struct Report {
     /// Faults of the connections between nodes.
     pub links: Vec<LinkReport>,
     /// Faults of calls.
-    #[serde(default)]
     pub calls: Vec<CallFault>,
     /// The KMS requests of the users' clients.
-    #[serde(default)]
     pub clients: Vec<ClientTally>,
     /// The node processes that exist, including killed ones that have not ended yet.
-    #[serde(default)]
     pub processes: usize,
     /// The emulator of `--services`, and what was not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -72,7 +69,6 @@ pub struct NodeReport {
     /// True if its disk is full on purpose.
     pub disk_full: bool,
     /// The fault that slows its disk, or makes it hang.
-    #[serde(default)]
     pub slow_disk: Option<NodeFault>,
     /// How far its clock is ahead of the machine's on purpose, in milliseconds.
     pub skew_ms: i64,

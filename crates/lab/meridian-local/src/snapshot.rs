@@ -146,7 +146,7 @@ async fn reset_locked(dir: &DataDir, snapshot: &Path) -> Result<(), Error> {
             .into_iter()
             .filter(|name| saved.region(name).is_none()),
     );
-    control::notify(dir, &Request::MarkSnapshot).await?;
+    control::request(dir, &Request::MarkSnapshot).await?;
     clear_gateway(dir, &cluster).await?;
     faults::start_all(dir, TIMEOUT).await?;
     if cluster.serving.has_any_region()
@@ -211,7 +211,7 @@ async fn save_locked(dir: &DataDir, snapshot: &Path) -> Result<(), Error> {
     kill_nodes(dir).await?;
     let copied = replace_snapshot(dir, snapshot);
     if copied.is_ok() {
-        control::notify(dir, &Request::MarkSnapshot).await?;
+        control::request(dir, &Request::MarkSnapshot).await?;
     }
     faults::start_all(dir, TIMEOUT).await.and(copied)
 }

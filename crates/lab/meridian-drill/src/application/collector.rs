@@ -56,9 +56,9 @@ impl EvidenceCollector {
             turn: Default::default(),
         };
         let asked_ms = observer.now_ms();
-        let started = recording.send(RecordingCommand::Start { aws_rules }).await;
-        started
-            .map_err(|_| "the cluster does not record requests; restart it with this version")?;
+        recording
+            .send(RecordingCommand::Start { aws_rules })
+            .await?;
         recording.started_ms = observer.now_ms();
         let evidence = SharedEvidence::default();
         evidence.lock().max_delay_ms = recording.started_ms - asked_ms + 1;

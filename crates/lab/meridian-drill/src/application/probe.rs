@@ -5,7 +5,6 @@ use http::{Request, header};
 use http_body_util::{BodyExt, Full};
 use kms_client::Endpoint;
 use kms_os::{error::explain, table::escape_text};
-use meridian_local::{control, layout::DataDir};
 use meridian_runner::{Environment, Process, Workspace, split};
 use std::{
     io,
@@ -44,15 +43,9 @@ enum Kind {
     },
     /// Watches the KMS requests of other clients at the gateway.
     Calls {
-        source: CallSource,
+        evidence: SharedEvidence,
         seen: CallCounts,
     },
-}
-
-enum CallSource {
-    Recording(SharedEvidence),
-    /// The supervisor of an earlier release only counts the requests of all clients.
-    Tallies(DataDir),
 }
 
 #[derive(Clone, Copy)]
@@ -86,12 +79,12 @@ impl Probe {
                 PROBE_TIMEOUT,
             )
         } else {
-            let source = evidence.map_or(
-                CallSource::Tallies(ground.dir()?.clone()),
-                CallSource::Recording,
-            );
-            let seen = count_calls(&source).await.map_err(invalid)?;
-            (Kind::Calls { source, seen }, FAILOVER_TIMEOUT)
+            // Only the gateway of a local cluster sees them.
+            ground.dir()?;
+            let unseen = "the cluster does not record its requests; pass --probe";
+            let evidence = evidence.ok_or_else(|| invalid(unseen.to_owned()))?;
+            let seen = count_calls(&evidence);
+            (Kind::Calls { evidence, seen }, FAILOVER_TIMEOUT)
         };
         Ok(Self {
             kind,
@@ -125,7 +118,7 @@ impl Probe {
                     .map_err(|why| format!("the probe {why}")),
                 Err(error) => Err(explain(&error)),
             },
-            Kind::Calls { source, seen } => next_call(source, seen, limit, &mut started).await,
+            Kind::Calls { evidence, seen } => next_call(evidence, seen, limit, &mut started).await,
         };
         (started, result)
     }
@@ -149,14 +142,14 @@ async fn get(endpoint: &Endpoint) -> io::Result<http::StatusCode> {
 /// Waits until a request succeeds, or until `limit` after one has failed. `started` follows the
 /// time for as long as the application is idle.
 async fn next_call(
-    source: &CallSource,
+    evidence: &SharedEvidence,
     seen: &mut CallCounts,
     limit: Duration,
     started: &mut Instant,
 ) -> Result<(), String> {
     let mut before = *seen;
     loop {
-        *seen = count_calls(source).await?;
+        *seen = count_calls(evidence);
         // The counts drop when earlier requests turn out to be another program's.
         if seen.succeeded < before.succeeded || seen.failed < before.failed {
             before = CallCounts {
@@ -178,23 +171,10 @@ async fn next_call(
     }
 }
 
-async fn count_calls(source: &CallSource) -> Result<CallCounts, String> {
-    let dir = match source {
-        CallSource::Tallies(dir) => dir,
-        CallSource::Recording(evidence) => {
-            let requests = &evidence.lock().requests;
-            return Ok(CallCounts {
-                succeeded: requests.count(RequestSource::Application, UserRequest::has_succeeded),
-                failed: requests.count(RequestSource::Application, UserRequest::has_failed),
-            });
-        }
-    };
-    let clients = control::report(dir)
-        .await
-        .map_err(|error| error.explain())?
-        .clients;
-    Ok(CallCounts {
-        succeeded: clients.iter().map(|client| client.succeeded).sum(),
-        failed: clients.iter().map(|client| client.failed).sum(),
-    })
+fn count_calls(evidence: &SharedEvidence) -> CallCounts {
+    let requests = &evidence.lock().requests;
+    CallCounts {
+        succeeded: requests.count(RequestSource::Application, UserRequest::has_succeeded),
+        failed: requests.count(RequestSource::Application, UserRequest::has_failed),
+    }
 }
