@@ -11,7 +11,7 @@ use kms_node::{
     backup::Location,
     config::{
         ArchiveConfig, BackupConfig, HeaderList, HsmClusterConfig, Passphrase, TracesConfig,
-        XksEndpointConfig,
+        UtcDate, XksEndpointConfig,
     },
     run_node,
 };
@@ -135,6 +135,10 @@ pub struct ServerArgs {
     /// to `false` on a virtual machine that may be paused, saved or migrated; overrides the file.
     #[arg(long, value_name = "BOOL", env = "MERIDIAN_SERVING_LEASES")]
     pub serving_leases: Option<bool>,
+    /// Keep the Region from raising its feature level by itself until this date has ended in UTC,
+    /// so that you can still go back to the previous release; overrides the file.
+    #[arg(long, value_name = "YYYY-MM-DD", env = "MERIDIAN_RAISE_LEVEL_AFTER")]
+    pub raise_level_after: Option<UtcDate>,
     /// Keep parsed RSA and ECDSA private keys in memory for up to two seconds; overrides the file.
     #[arg(long, value_name = "BOOL", env = "MERIDIAN_PRIVATE_KEY_CACHE")]
     pub private_key_cache: Option<bool>,
@@ -301,6 +305,7 @@ fn override_settings(
     args: &ServerArgs,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     config.serving_leases = args.serving_leases.unwrap_or(config.serving_leases);
+    config.raise_level_after = args.raise_level_after.or(config.raise_level_after);
     config.private_key_cache = args.private_key_cache.unwrap_or(config.private_key_cache);
     // A variable of the environment that is set to nothing arrives as one empty text.
     for quota in args.quota.iter().filter(|text| !text.is_empty()) {

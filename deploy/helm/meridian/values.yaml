@@ -7,6 +7,10 @@ replicas: 3
 # How long a restarted pod must stay ready before a rollout restarts the next one.
 minReadySeconds: 30
 
+# A Region raises its feature level a day after an upgrade, which ends the way back to the previous
+# release. A date such as "2027-03-31" postpones that until the day has ended in UTC.
+raiseLevelAfter: ""
+
 # Gives each pod only its own node's Secret. This installs a MutatingAdmissionPolicy, so the cluster
 # must serve that API, and you need the right to create cluster-wide admission policies.
 isolateSecrets: false

@@ -438,9 +438,6 @@ pub enum Quota {
         /// The quota.
         most_bytes: usize,
     },
-    /// Custom key stores: none is allowed while a node could go back to a release without them.
-    #[error("no custom key store is allowed at this feature level")]
-    KeyStoresBeforeUpgrade,
     /// `The on-demand rotations limit has been reached for the given keyId. No more on-demand
     /// rotations can be performed for this key: <arn>`.
     #[error("key `{arn}` has used all its on-demand rotations")]

@@ -261,9 +261,7 @@ pub(crate) fn hint_if_home(cx: &mut Context) {
 /// Returns `true` if this Region and `peer` are data Regions that exchange signed identities.
 pub(crate) fn signs_for(cx: &Context, peer: &Region) -> bool {
     let level = cx.peers.get(peer).and_then(|peer| peer.level);
-    cx.holds_material()
-        && cx.is_data(peer)
-        && level.is_some_and(|level| level.min(cx.state.level()) >= Level::SIGNED_IDENTITIES)
+    cx.holds_material() && cx.is_data(peer) && level >= Some(Level::SIGNED_IDENTITIES)
 }
 
 /// No later home could replace records whose epoch a stolen home has invented.

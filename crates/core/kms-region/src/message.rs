@@ -376,15 +376,14 @@ impl Message {
         }
     }
 
-    /// Removes the digest unless both Regions have the feature level for it (rule 10). `peer` is
-    /// `None` until that Region has been heard.
-    pub fn for_levels(self, own: Level, peer: Option<Level>) -> Self {
-        let has_digests = |level| level >= Level::RECORD_DIGESTS;
+    /// Removes the digest unless the peer has the feature level for it (rule 10). `peer` is `None`
+    /// until that Region has been heard.
+    pub fn for_level(self, peer: Option<Level>) -> Self {
         match self {
-            _ if has_digests(own) && peer.is_some_and(has_digests) => self,
+            _ if peer >= Some(Level::RECORD_DIGESTS) => self,
             Self::DigestHint { sequence, .. } => Self::Hint { sequence },
             // The response has no records, and shows the peer's level.
-            Self::DigestPull { acks, .. } if has_digests(own) && peer.is_none() => Self::Pull {
+            Self::DigestPull { acks, .. } if peer.is_none() => Self::Pull {
                 cursor: END_OF_LOG,
                 acks,
             },

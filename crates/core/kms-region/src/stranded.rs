@@ -35,15 +35,13 @@ pub(crate) fn before_removal(
 }
 
 /// Returns `true` if the Region of `state` is the only holder that `record` names beside its
-/// primary, has no copy of the key, and is at the feature level that lets it give the key up.
+/// primary, and has no copy of the key.
 pub fn is_last_holder_without_copy(state: &State, record: &ControlRecord) -> bool {
     let (Some(own), Some(directory)) = (state.region(), state.directory()) else {
         return false;
     };
     let holders = record.holders(directory, state.rules());
-    state.level() >= Level::HOLDER_GIVES_UP
-        && state.key(&record.key).is_none()
-        && holders.filter(|it| **it != record.primary).eq([own])
+    state.key(&record.key).is_none() && holders.filter(|it| **it != record.primary).eq([own])
 }
 
 /// Returns `true` if this Region may give the key up on an operator's command.

@@ -1,8 +1,8 @@
 //! Feature levels: from when on a Region may use rules and formats that an earlier release does not
 //! know (docs/adr/0040-upgrades.md).
 //!
-//! A release keeps every level up to its newest. A Region goes by one of them, whatever its nodes
-//! run, until an operator raises it; until then each node can go back to the release before.
+//! A release replays and opens every level up to its newest, but serves only from [`Level::FLOOR`].
+//! Until a Region raises its level above that, each node can go back to the previous release.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -66,6 +66,8 @@ impl Level {
     pub const LOST_PARTS: Self = Self(8);
     /// A promoted Region records which keys it took from whom.
     pub const TAKEOVERS: Self = Self(8);
+    /// The newest level of the previous release, and the lowest at which this one serves.
+    pub const FLOOR: Self = Self(8);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.

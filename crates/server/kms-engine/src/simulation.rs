@@ -167,6 +167,7 @@ impl SimulatedNode {
         let group = Group::new(GroupParts {
             node: config.node,
             key: parts.key,
+            levels: Default::default(),
             release: config.release.clone(),
             elections: Elections::new(
                 parts.raft.clone(),

@@ -11,13 +11,8 @@ use crate::group::{Group, ProposeError, ReadError};
 /// Why orders are not known to be applied.
 #[derive(Debug, thiserror::Error)]
 pub enum StopOrderError {
-    /// The Region's feature level is too low.
-    #[error(
-        "the Region is at feature level {0}, and stops need level {needed}: disable the key there \
-         instead, or run `meridian region upgrade`",
-        needed = Level::KEY_STOPS
-    )]
-    Level(Level),
+    #[error(transparent)]
+    BelowFloor(#[from] crate::group::BelowFloor),
     /// The request has too many orders.
     #[error("a request may contain at most {MAX_STOP_ORDERS} orders")]
     TooMany,
@@ -46,9 +41,7 @@ pub async fn apply_stop_orders(
         return Err(StopOrderError::TooMany);
     }
     let mut state = group.read_view().await?.state;
-    if state.level() < Level::KEY_STOPS {
-        return Err(StopOrderError::Level(state.level()));
-    }
+    group.check_floor()?;
     let orders = verify_orders(&state, operators, orders);
     let orders: Vec<_> = orders.into_iter().collect::<Result<_, _>>()?;
     if !orders.is_empty() {

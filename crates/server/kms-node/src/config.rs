@@ -5,6 +5,7 @@
 mod archive;
 mod backup;
 mod check;
+mod date;
 mod key_stores;
 mod oidc;
 mod traces;
@@ -12,6 +13,7 @@ mod traces;
 pub use archive::ArchiveConfig;
 pub use backup::BackupConfig;
 pub use check::ConfigError;
+pub use date::UtcDate;
 pub use key_stores::{
     HsmClusterConfig, RootTokenConfig, XksEndpointConfig, XksProxyConfig, XksTenantConfig,
 };
@@ -19,7 +21,7 @@ pub use oidc::OidcIssuerEntry;
 pub use traces::{HeaderList, TracesConfig};
 
 use kms_crypto::{KeyPin, RecipientId, VerifyingKey};
-use kms_engine::EngineConfig;
+use kms_engine::{EngineConfig, group::LevelPolicy};
 use kms_ops::Settings;
 use kms_raft::Peer;
 use kms_state::{Directory, Level, RegionClock, RegionRole, Voter};
@@ -33,6 +35,7 @@ use std::{
     fmt,
     net::SocketAddr,
     path::PathBuf,
+    time::Duration,
 };
 use zeroize::Zeroizing;
 
@@ -169,6 +172,10 @@ pub struct NodeConfig {
     /// A quorum then confirms every request (docs/adr/0004-reads.md).
     #[serde(default = "default_serving_leases")]
     pub serving_leases: bool,
+    /// Keeps the Region from raising its feature level by itself until this date has ended in UTC,
+    /// so that its nodes can still go back to the previous release.
+    #[serde(default)]
+    pub raise_level_after: Option<UtcDate>,
     /// The timing of leader elections.
     #[serde(default)]
     pub election: kms_raft::ElectionTiming,
@@ -217,6 +224,9 @@ pub struct LocalConfig {
     /// future release (docs/adr/0040).
     #[serde(default)]
     pub knows_level: Option<u32>,
+    /// Replaces the day that every member must have run before the feature level rises, in seconds.
+    #[serde(default)]
+    pub raise_level_uptime_s: Option<u64>,
     /// Makes this cluster the twin of an AWS account, and sets the condition keys that every
     /// request has there (docs/adr/0053).
     #[serde(default)]
@@ -481,8 +491,23 @@ impl NodeConfig {
         Release {
             knows: rehearsed.map_or(present.knows, Level::from),
             mode: Some(self.mode()),
+            raise_level_after: self.raise_level_after.map(|date| date.end),
             ..present
         }
+    }
+
+    pub(crate) fn level_policy(&self) -> LevelPolicy {
+        let mut policy = LevelPolicy::default();
+        if let Some(local) = &self.local {
+            // A supervisor runs one program on all nodes, and tests expect its newest behavior.
+            if local.exit.is_some() {
+                policy.floor = self.release().knows;
+            }
+            policy.uptime = local
+                .raise_level_uptime_s
+                .map_or(policy.uptime, Duration::from_secs);
+        }
+        policy
     }
 
     /// Where identity records begin.

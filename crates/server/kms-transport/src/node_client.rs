@@ -441,6 +441,8 @@ impl NodeCalls for NodeClient {
             commit: reply.commit,
             mode: RegionMode::named(&reply.mode),
             knows: reply.level.into(),
+            uptime: Duration::from_millis(reply.uptime_ms),
+            raise_level_after: reply.raise_level_after_ms.map(Timestamp::from_millis),
         })
     }
 

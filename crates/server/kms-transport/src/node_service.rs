@@ -12,7 +12,7 @@ use kms_state::{Level, OperatorKey, Outcome, Proposal};
 use kms_types::{KeyId, KeyState, NodeId, ParseError, Region, RegionMode, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use tonic::{Request, Response, Status};
 
 /// A query about another Region's copy of a key.
@@ -130,8 +130,12 @@ pub struct Release {
     pub commit: Option<String>,
     /// The newest feature level that it knows.
     pub knows: Level,
-    /// The mode in which it runs. Releases before 0.2.0 do not report it.
+    /// The mode in which it runs. A simulated node has none.
     pub mode: Option<RegionMode>,
+    /// The time since its process started, by a monotonic clock.
+    pub uptime: Duration,
+    /// The time before which the feature level must not rise by itself.
+    pub raise_level_after: Option<Timestamp>,
 }
 
 impl Release {
@@ -142,6 +146,8 @@ impl Release {
             commit: kms_os::build_info::commit().map(str::to_owned),
             knows: Level::NEWEST,
             mode: None,
+            uptime: Duration::ZERO,
+            raise_level_after: None,
         }
     }
 }
@@ -400,6 +406,8 @@ impl Node for NodeService {
             commit,
             knows,
             mode,
+            uptime,
+            raise_level_after,
         } = self.handler.release();
         Ok(Response::new(pb::BootReply {
             boot: encode(&self.handler.boot()),
@@ -408,6 +416,8 @@ impl Node for NodeService {
             commit,
             mode: mode.map(RegionMode::as_str).unwrap_or_default().to_owned(),
             level: knows.number(),
+            uptime_ms: uptime.as_millis().try_into().unwrap_or(u64::MAX),
+            raise_level_after_ms: raise_level_after.map(Timestamp::as_millis),
             history: self.handler.history().to_string(),
         }))
     }

@@ -76,6 +76,16 @@ impl Observations {
         })
     }
 
+    /// Returns what the next raise of a Region's level waits for. A leader that runs the previous
+    /// release does not know of one, so any node's report counts.
+    pub fn level_wait<'a>(&'a self, region: &'a str) -> Option<&'a String> {
+        let mut views = self
+            .best_view(region)
+            .into_iter()
+            .chain(self.views_of(region));
+        views.find_map(|view| view.level_wait.as_ref())
+    }
+
     /// Judges one Region.
     pub fn judge(&self, region: &str) -> RegionHealth {
         let Some(best) = self.best_view(region) else {

@@ -94,6 +94,8 @@ pub struct NodeView {
     pub level: u32,
     /// The newest that the node knows.
     pub knows_level: u32,
+    /// The time or the member that the next raise of the level waits for.
+    pub level_wait: Option<String>,
     /// Time since it started.
     pub uptime_ms: u64,
 }
@@ -407,6 +409,7 @@ pub(crate) fn view(status: messages::NodeStatus) -> NodeView {
         version: status.version,
         level: status.level,
         knows_level: status.knows_level,
+        level_wait: status.level_wait,
         uptime_ms: status.uptime_ms,
     }
 }

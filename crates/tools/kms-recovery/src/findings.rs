@@ -158,12 +158,6 @@ impl Findings {
                 "has a secret that is retired",
                 kept,
             ),
-            Extra::Theft(_) if own.level() < kms_state::Level::THEFT_ORDERS => (
-                WorksAgain,
-                "theft".to_owned(),
-                "is reported",
-                "that raises the feature level to 8, and `meridian secrets` lists what to replace",
-            ),
             Extra::Theft(_) | Extra::Exposure(..) => (
                 WorksAgain,
                 "theft".to_owned(),

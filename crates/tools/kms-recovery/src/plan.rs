@@ -166,8 +166,8 @@ impl Plan {
             .partition(|it| it.region() == source.region());
         let lost = vec![RegionPlan::new(source.region(), Some(&source))];
         let directory = source.directory().clone();
-        let level = source.data.state().level();
         chosen.insert(0, source);
+        let level = return_level(&Sources::of(&chosen), !is_alone);
         let mut plan = Self {
             method: Method::Restore {
                 is_alone,
@@ -213,11 +213,9 @@ impl Plan {
             return Err(RecoveryError::KitReplaced);
         }
         let mut running = survey.serving(&choice.directory);
-        let mut level = Level::NEWEST;
+        let level = return_level(&sources, choice.chosen.iter().any(Candidate::is_running));
         for source in choice.chosen.iter().filter(|it| it.is_running()) {
             running.insert(source.region().clone());
-            // Running Regions may still need to go back to their previous release.
-            level = sources.level();
             survey.forget_nodes_outside(&choice.directory);
         }
         Ok(Self {
@@ -450,5 +448,14 @@ impl Plan {
             }
             _ => Ok(()),
         }
+    }
+}
+
+/// Returns the feature level at which lost Regions return.
+fn return_level(sources: &Sources<'_>, others_run: bool) -> Level {
+    match others_run {
+        // Running Regions may still need to go back to the previous release.
+        true => sources.level().max(Level::FLOOR),
+        false => Level::NEWEST,
     }
 }

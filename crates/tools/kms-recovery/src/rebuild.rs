@@ -99,7 +99,7 @@ impl Rebuild<'_> {
         region: &Region,
         voter: &Voter,
         root_keys: Option<&RootKeys>,
-        place: impl FnOnce(&mut State, &mut u64) -> RestoredPlace,
+        place: impl FnOnce(&mut State) -> RestoredPlace,
         now: Timestamp,
     ) -> Result<RebuiltRegion, RecoveryError> {
         let origin = self.sources.of_region(region).next();
@@ -107,10 +107,7 @@ impl Rebuild<'_> {
             Some(own) => own,
             None => &self.empty(region)?,
         };
-        let RebuiltRegion {
-            mut state,
-            mut index,
-        } = self.merged(own, root_keys.is_some());
+        let RebuiltRegion { mut state, index } = self.merged(own, root_keys.is_some());
         if let Some(domain) = own.domain_keys.values().next_back() {
             self.carry.add_keys(
                 &mut state,
@@ -150,7 +147,7 @@ impl Rebuild<'_> {
         let with = Restoration {
             voter: voter.clone(),
             history: HistoryId::from_random(entropy.array()),
-            place: place(&mut state, &mut index),
+            place: place(&mut state),
             domain_keys: own.domain_keys.values().filter_map(wrap).collect(),
             clocks: now,
             keys: self.keys,
@@ -168,6 +165,11 @@ impl Rebuild<'_> {
     pub(crate) fn merged(&self, own: &Recovered, is_data: bool) -> RebuiltRegion {
         let mut index = own.applied.index;
         let mut state = own.state().clone();
+        apply(
+            &mut state,
+            &mut index,
+            Command::RaiseLevel { to: self.level },
+        );
 
         if self.method != Method::Recover {
             // A forged backup's orders can only deny, but its material would encrypt new data.
@@ -177,11 +179,6 @@ impl Rebuild<'_> {
                 doubtful.with_orders(trusted.with_orders(state, self.authority), self.authority);
             return RebuiltRegion { state, index };
         }
-        apply(
-            &mut state,
-            &mut index,
-            Command::RaiseLevel { to: self.level },
-        );
         let mut state = self.sources.with_orders(state, self.authority);
         if let Some(newest) = self.sources.newest_identity().filter(|_| is_data) {
             state.recover_identity(newest.identity());

@@ -181,6 +181,7 @@ impl Restore {
         let lost = self.plan.lost.first();
         json!({
             "plan": self.id,
+            "level": self.plan.level.number(),
             "notes": self.destination.notes,
             "authenticity": self.source().map(|it| it.authenticity.as_str()),
             "doubt": self.source().and_then(|it| it.doubt),
@@ -200,6 +201,10 @@ impl Restore {
             .flat_map(|it| self.plan.finding_lines(it));
         weakness
             .into_iter()
+            .chain([format!(
+                "The Region returns at feature level {}.",
+                self.plan.level
+            )])
             .chain(self.destination.notes.clone())
             .chain(findings.map(|it| escape_text(&it)))
             .collect()
@@ -236,7 +241,7 @@ impl Restore {
             &config.region,
             &node.voter,
             Some(&node.root_keys),
-            |state, index| node.place(state, index),
+            |state| node.place(state),
             now,
         )?;
         let scheduled = built

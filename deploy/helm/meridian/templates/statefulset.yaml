@@ -87,6 +87,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: status.podIP
+            {{- with .Values.raiseLevelAfter }}
+            # Not an argument, which the previous release would refuse after a rollback.
+            - name: MERIDIAN_RAISE_LEVEL_AFTER
+              value: {{ quote . }}
+            {{- end }}
             {{- range .Values.extraEnv }}
             - {{ toJson . }}
             {{- end }}

@@ -1,7 +1,7 @@
 //! AWS managed policies [IAM:managed-policies]. Long documents keep only what they say about the
 //! services that exist here. `tests/tools/managed_policies.py` writes `common.tsv`.
 
-use kms_state::{Level, iam::PolicyDocument};
+use kms_state::iam::PolicyDocument;
 use std::{collections::BTreeMap, sync::LazyLock};
 
 /// A policy of AWS.
@@ -14,8 +14,6 @@ pub(crate) struct AwsPolicy {
     pub(crate) id: &'static str,
     /// What it says; compiled once for the process.
     pub(crate) document: PolicyDocument,
-    /// The feature level from which every node knows it.
-    pub(crate) level: Level,
 }
 
 macro_rules! policies {
@@ -25,7 +23,6 @@ macro_rules! policies {
             name: $name,
             id: $id,
             document: include_str!(concat!("aws_policies/", $name, ".json")).into(),
-            level: Level::FIRST,
         }),+]
     };
 }
@@ -70,7 +67,6 @@ fn parse_line(line: &'static str) -> Option<AwsPolicy> {
         name: arn.rsplit('/').next()?,
         id: fields.next()?,
         document: fields.next()?.into(),
-        level: Level::COMMON_AWS_POLICIES,
     })
 }
 

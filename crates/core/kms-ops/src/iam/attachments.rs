@@ -44,17 +44,6 @@ pub(super) fn uses_of_aws(context: &IamContext<'_>) -> AwsPolicyUses {
     uses
 }
 
-/// Refuses a policy that a node of an earlier release would treat as denying everything.
-pub(super) fn check_level(context: &IamContext<'_>, policy: &AwsPolicy) -> Result<(), IamError> {
-    match context.view.level() >= policy.level {
-        true => Ok(()),
-        false => Err(IamError::NoSuchEntity(format!(
-            "Policy {} is not attachable until the Region's feature level is raised to {}.",
-            policy.arn, policy.level
-        ))),
-    }
-}
-
 /// One use more or less. Policies of AWS itself are not counted.
 pub(super) fn count(
     context: &IamContext<'_>,
@@ -63,10 +52,8 @@ pub(super) fn count(
     usage: Use,
     step: i64,
 ) -> Result<(), IamError> {
-    match aws_policies::find(arn) {
-        Some(policy) if step > 0 => return check_level(context, policy),
-        Some(_) => return Ok(()),
-        None => {}
+    if aws_policies::find(arn).is_some() {
+        return Ok(());
     }
     let mut policy = write::policy(context.view, context.account(), arn)?.clone();
     let counter = match usage {

@@ -1,8 +1,8 @@
 //! Decides between the root and service secrets in a node's file and those in the identity records
-//! (ADR 0013). From feature level 8 the records win, unless the file of a home node was edited.
+//! (ADR 0013). The records win, unless the file of a home node was edited.
 
 use kms_crypto::sigv4::SigningSecret;
-use kms_state::{Command, IdentityRecord, Level, State, encode, iam::SecretFingerprint};
+use kms_state::{Command, IdentityRecord, State, encode, iam::SecretFingerprint};
 use kms_types::NodeId;
 
 use super::{
@@ -15,7 +15,7 @@ use crate::Env;
 pub enum SecretStanding {
     /// The records have the same one.
     Current,
-    /// The records have none yet, or the file still decides, as in a home below level 8.
+    /// The records have none yet.
     Seed,
     /// An operator has put it into the file of a home node, which is about to commit it.
     Edited,
@@ -31,11 +31,10 @@ pub enum SecretStanding {
 
 impl SecretStanding {
     /// Returns `true` if the node verifies requests with the configured secret.
-    pub fn is_accepted(self, level: Level) -> bool {
+    pub fn is_accepted(self) -> bool {
         match self {
             Self::Current | Self::Seed | Self::Edited | Self::NotComparable | Self::Revived => true,
-            Self::Superseded => level < Level::UNDONE_IDENTITIES,
-            Self::Retired => false,
+            Self::Superseded | Self::Retired => false,
         }
     }
 
@@ -65,7 +64,6 @@ impl ConfiguredSecret<'_> {
             Some(true) if is_retired => SecretStanding::Revived,
             _ if is_retired => SecretStanding::Retired,
             Some(true) => SecretStanding::Current,
-            _ if is_home && view.level() < Level::RETIRED_SECRETS => SecretStanding::Seed,
             _ if is_home && is_edited => SecretStanding::Edited,
             _ if view.identity().access_key_secret(self.id).is_none() => SecretStanding::Seed,
             Some(false) => SecretStanding::Superseded,
@@ -107,7 +105,6 @@ pub fn sync_configured_secrets(
 ) -> FileSync {
     let digests = configured.iter().map(ConfiguredSecret::digest).collect();
     match view.node_secrets(node) {
-        _ if view.level() < Level::RETIRED_SECRETS => return FileSync::Wait,
         Some(known) if *known == digests => return FileSync::Done,
         Some(_) if view.identity_home().is_none() || access_key_day(view) == 0 => {
             return FileSync::Wait;

@@ -15,7 +15,6 @@ use std::{
 
 use super::{
     IamError, Params, Tree,
-    attachments::check_level,
     authorize::add_tags,
     call::{Decided, IamContext},
     credentials::{own_voucher, seal_session_token, utilization_percent},
@@ -328,9 +327,7 @@ pub(super) fn policy_arns(
             .identity()
             .policy(arn)
             .is_some_and(|policy| policy.account == account);
-        if let Some(policy) = aws_policies::find(arn) {
-            check_level(context, policy)?;
-        } else if !own {
+        if !own && aws_policies::find(arn).is_none() {
             return Err(IamError::Validation(format!(
                 "The policy {arn} does not exist or is not attachable."
             )));

@@ -1,7 +1,7 @@
 //! CreateCustomKeyStore makes a store that is DISCONNECTED [KMS:CreateCustomKeyStore]. Its cluster
 //! or proxy is one that the nodes' configuration names: `kms-node/src/keys/key_stores.rs`.
 
-use kms_state::{Backend, KeyStore, KeyStoreChange, Level};
+use kms_state::{Backend, KeyStore, KeyStoreChange};
 use kms_types::{ConnectionState, CustomKeyStoreType};
 
 use crate::{
@@ -38,9 +38,6 @@ pub(crate) fn decide(
 ) -> Result<Decision, Error> {
     key_stores::authorize(context)?;
     let store = new_store(context, request, env)?;
-    if context.view.level() < Level::KEY_STORES {
-        return Err(Error::LimitExceeded(Quota::KeyStoresBeforeUpgrade));
-    }
     let response = |store: &KeyStore| Response {
         custom_key_store_id: store.id.clone(),
     };

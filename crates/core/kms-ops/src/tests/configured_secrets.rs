@@ -37,7 +37,7 @@ fn start(region: &mut Fixture, node: NodeId, secret: &str) {
 
 /// Returns `true` if a node with `in_file` verifies a signature that a client makes with `secret`.
 fn works(region: &mut Fixture, node: NodeId, in_file: &str, secret: &str) -> bool {
-    if standing(region, node, in_file).is_accepted(region.state.level()) {
+    if standing(region, node, in_file).is_accepted() {
         return in_file == secret;
     }
     let (env, state) = region.env();

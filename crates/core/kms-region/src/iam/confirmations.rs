@@ -28,7 +28,7 @@ impl Confirmations {
     }
 
     pub(super) fn run(&mut self, cx: &mut Context) {
-        if self.is_proposed || !cx.may_propose() || cx.state.level() < Level::SIGNED_IDENTITIES {
+        if self.is_proposed || !cx.may_propose() {
             return;
         }
         let none = IdentityConfirmations::default();

@@ -71,7 +71,7 @@ impl Promotions {
         }
         let (takeovers, records): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| {
             let promotion = self.running.get(&record.key);
-            cx.state.level() >= Level::TAKEOVERS && promotion.is_some_and(|it| it.is_takeover)
+            promotion.is_some_and(|it| it.is_takeover)
         });
         for records in batches(takeovers) {
             let command = Command::ProposeTakeovers {
@@ -79,11 +79,7 @@ impl Promotions {
             };
             cx.propose(command, Pending::Promotions { records });
         }
-        let entries = match cx.state.level() >= Level::SERVING_LEASES {
-            true => batches(records),
-            false => records.into_iter().map(|record| vec![record]).collect(),
-        };
-        for records in entries {
+        for records in batches(records) {
             let command = match records.as_slice() {
                 [record] => Command::ProposePromotion {
                     record: Box::new(record.clone()),

@@ -68,7 +68,6 @@ impl Promotion {
     pub(super) fn identity_readiness(&mut self, cx: &Context, key: &KeyId) -> IdentityReadiness {
         let applies = is_identity_key(cx, key)
             && self.purpose == Purpose::Lead
-            && cx.state.level() >= Level::SIGNED_IDENTITIES
             && cx.state.rules().awaits_newer_identities();
         let Some(promises) = self.ballot.promises().filter(|_| applies) else {
             return IdentityReadiness::Ready(Vec::new());

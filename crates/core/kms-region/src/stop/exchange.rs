@@ -239,9 +239,6 @@ impl StopExchange {
 
     /// Returns the next change for the Region's log. It is returned until it has been applied.
     pub fn command(&self, state: &State) -> Option<Command> {
-        if state.level() < Level::KEY_STOPS {
-            return None;
-        }
         if let Some(page) = self.peers.values().find_map(|peer| peer.pending.as_ref()) {
             if page.lacks_deployment_orders(state) {
                 return Some(Command::ApplyDeploymentOrders {

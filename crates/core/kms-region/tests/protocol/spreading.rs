@@ -182,22 +182,15 @@ fn a_digest_goes_only_to_a_region_that_can_read_it() {
         digest,
     };
     let [old, new] = [6, 7].map(Level::from);
-    for (own, peer) in [(old, None), (old, Some(new)), (new, Some(old))] {
-        assert_eq!(
-            pull.clone().for_levels(own, peer),
-            Message::Pull {
-                cursor: 3,
-                acks: Vec::new()
-            }
-        );
-        assert_eq!(
-            hint.clone().for_levels(own, peer),
-            Message::Hint { sequence: 3 }
-        );
-    }
-    assert_eq!(pull.clone().for_levels(new, Some(new)), pull);
+    let plain = Message::Pull {
+        cursor: 3,
+        acks: Vec::new(),
+    };
+    assert_eq!(pull.clone().for_level(Some(old)), plain);
+    assert_eq!(hint.for_level(Some(old)), Message::Hint { sequence: 3 });
+    assert_eq!(pull.clone().for_level(Some(new)), pull);
     assert!(matches!(
-        pull.for_levels(new, None),
+        pull.for_level(None),
         Message::Pull { cursor: 4.., .. }
     ));
 }

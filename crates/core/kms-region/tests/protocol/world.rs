@@ -793,12 +793,11 @@ struct Driver<'a> {
 
 impl CarryOut for Driver<'_> {
     fn send(&mut self, to: Region, message: Message) {
-        let level = |of: &Region| match self.world.earlier_level.as_ref() == Some(of) {
-            true => kms_state::Level::from(6),
-            false => kms_state::Level::NEWEST,
-        };
-        let is_heard = self.world.heard.contains(&(self.at.clone(), to.clone()));
-        let mut message = message.for_levels(level(self.at), is_heard.then(|| level(&to)));
+        let level = self.world.level_between(self.at, &to);
+        // A Region of the earlier level sends no digest, whether or not it has heard its peer.
+        let is_known = self.world.heard.contains(&(self.at.clone(), to.clone()))
+            || self.world.earlier_level.as_ref() == Some(self.at);
+        let mut message = message.for_level(is_known.then_some(level));
         let state = &self.world.sites[self.at].state;
         if let Some(signing) = self
             .world

@@ -124,18 +124,10 @@ impl State {
         lifted.map(|(sequence, bound)| (*sequence, *bound))
     }
 
-    /// Adds orders to the state of a backup, before [`Self::restored`]. If there are any, the
-    /// feature level is raised as far as they need.
+    /// Adds orders to the state of a backup, before [`Self::restored`].
     #[must_use]
     pub fn with_stop_orders(&self, orders: &[StopOrder]) -> Self {
         let mut state = self.clone();
-        if let Some(meta) = self.meta().filter(|_| !orders.is_empty()) {
-            let level = meta.level.max(Level::KEY_STOPS);
-            state.put_meta(Meta {
-                level,
-                ..meta.clone()
-            });
-        }
         for order in orders {
             state.store_stop_order(order);
         }

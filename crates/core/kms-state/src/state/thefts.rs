@@ -62,16 +62,11 @@ impl State {
         self.notice(&Notice::sessions_ended(theft).0).is_some()
     }
 
-    /// Adds reports to the state of a backup, before [`Self::restored`]. If there are any, the
-    /// feature level is raised as far as they need.
+    /// Adds reports to the state of a backup, before [`Self::restored`].
     #[must_use]
     pub fn with_thefts(&self, reports: &[DeploymentOrder]) -> Self {
         let mut state = self.clone();
-        if let Some(meta) = self.meta().filter(|_| !reports.is_empty()) {
-            state.put_meta(Meta {
-                level: meta.level.max(Level::THEFT_ORDERS),
-                ..meta.clone()
-            });
+        if !reports.is_empty() {
             state.apply_deployment_orders(reports, &Default::default());
             // The other history may have replicated any key to a robbed Region.
             for order in reports {

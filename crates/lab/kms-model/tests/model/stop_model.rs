@@ -137,20 +137,10 @@ fn k8_foreign_oversized_and_revoked_orders_are_refused() {
 }
 
 #[test]
-fn rule_15_an_earlier_level_stores_no_order_unless_a_restore_raises_it() {
+fn rule_15_an_earlier_level_stores_no_order() {
     let [mut old, ..] = StopSite::deployment(Level::COMPRESSED_AUDIT);
     old.submit(signed_order(restriction(1, Stop), Imposed));
     assert_eq!(old.state.stop_sequence(), 0);
-    assert_eq!(
-        old.state.with_stop_orders(&[]).level(),
-        Level::COMPRESSED_AUDIT
-    );
-    let orders: Vec<_> = bounded()[0].state.stop_orders_in_force().cloned().collect();
-    let restored = old.state.with_stop_orders(&orders);
-    assert_eq!(
-        (restored.level(), restored.stop_sequence()),
-        (Level::KEY_STOPS, 1)
-    );
 }
 
 #[test]

@@ -68,6 +68,7 @@ impl Report {
             }));
         }
         view.alarms = health.alarms;
+        view.level_wait = seen.level_wait(&view.region).cloned();
         Self {
             view,
             availability: health.availability,

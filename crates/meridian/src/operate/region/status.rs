@@ -121,14 +121,11 @@ fn print_report(
         view.multi_region_keys
     );
     say!("  availability  {}", availability.as_str());
-    if view.knows_level > view.level && view.directory.is_some() {
-        say!(
-            "  feature level {}, and node {} supports {}: `meridian region upgrade --in {}`",
-            view.level,
-            view.node,
-            view.knows_level,
-            view.region
-        );
+    if view.directory.is_some() {
+        say!("  feature level  {}", view.level);
+    }
+    if let Some(wait) = &view.level_wait {
+        say!("    the next level waits for {wait}");
     }
     if let Some(home) = &view.identity.home {
         let lag = view

@@ -53,6 +53,8 @@ struct RegionSummary {
     serving_nodes: usize,
     keys: Option<u64>,
     stopped_keys: Option<u64>,
+    level: Option<u32>,
+    level_wait: Option<String>,
     alarms: BTreeSet<String>,
     warnings: BTreeSet<String>,
 }
@@ -134,6 +136,11 @@ impl RegionSummary {
             serving_nodes: verdict.serving.len(),
             keys: best.map(|view| view.keys),
             stopped_keys: best.and_then(|view| view.stopped_keys),
+            // An empty node reports the first level.
+            level: best
+                .filter(|view| view.directory.is_some())
+                .map(|view| view.level),
+            level_wait: None,
             alarms: verdict.alarms.into_iter().collect(),
             warnings: BTreeSet::new(),
         }
@@ -141,6 +148,7 @@ impl RegionSummary {
 
     /// A Region without a leader has one report for each node that responded.
     fn add_warnings(&mut self, report: &Report) {
+        self.level_wait.clone_from(&report.view.level_wait);
         self.warnings.extend(report.warnings.iter().cloned());
         for peer in &report.view.peers {
             // Nodes keep these after their cause has gone.
@@ -159,6 +167,7 @@ fn print(regions: &BTreeMap<&str, RegionSummary>) {
         "LEADER",
         "KEYS",
         "AVAILABILITY",
+        "LEVEL",
     ]);
     let mut grouped = Vec::new();
     for (name, region) in regions {
@@ -170,10 +179,13 @@ fn print(regions: &BTreeMap<&str, RegionSummary>) {
             region.leader.map(|node| format!("node {node}")),
             region.keys.map(|keys| keys.to_string()),
             Some(region.availability.as_str().to_owned()),
+            region.level.map(|level| level.to_string()),
         ];
         table.row(cells.map(|cell| cell.unwrap_or_else(|| "-".into())));
         let alarms = region.alarms.iter().map(|it| format!("alarm: {it}"));
         let notes = alarms.chain(region.warnings.iter().map(|it| format!("warning: {it}")));
+        let wait = region.level_wait.iter();
+        let notes = notes.chain(wait.map(|it| format!("the next feature level waits for {it}")));
         match regions.len() > MAX_DETAILED_REGIONS {
             true => grouped.push((*name, notes.collect())),
             false => notes.for_each(|note| table.note(&note)),

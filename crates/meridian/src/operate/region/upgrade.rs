@@ -11,8 +11,9 @@ use crate::{failure::Failure, operate::target::Target, version::with_commit};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region upgrade --in eu-west-1                        which releases its nodes run, and what comes next
-  meridian region upgrade --in eu-west-1 --confirm eu-west-1    raise the level; this cannot be undone
-Until you raise the level, any node can be downgraded to the previous release.";
+  meridian region upgrade --in eu-west-1 --confirm eu-west-1    raise the level now; this cannot be undone
+A Region raises its level by itself once every node has run a new release for a day. Until then, any
+node can go back to the previous release. `meridian server --raise-level-after` postpones the raise.";
 
 /// Flags of `region upgrade`.
 #[derive(Debug, Args)]
@@ -64,6 +65,7 @@ fn as_json(reply: &messages::UpgradeReply) -> Value {
         "region": reply.region,
         "level": reply.level,
         "next_level": reply.next_level,
+        "level_wait": reply.level_wait,
         "nodes": reply.nodes.iter().map(node).collect::<Vec<_>>(),
     })
 }
@@ -74,6 +76,7 @@ fn print(reply: &messages::UpgradeReply) {
         level,
         next_level,
         nodes,
+        level_wait,
     } = reply;
     say!("{region}  feature level {level}");
     for node in nodes {
@@ -92,10 +95,11 @@ fn print(reply: &messages::UpgradeReply) {
             "The level can be raised once every node responds: start or remove the missing nodes."
         );
     } else if next_level > level {
-        say!(
-            "Every node supports level {next_level}. To enable it, which rules out a downgrade, \
-             run:"
-        );
+        say!("Every node supports level {next_level}.");
+        if let Some(wait) = level_wait {
+            say!("The automatic raise waits for {wait}.");
+        }
+        say!("To raise the level now, which rules out a downgrade, run:");
         say!("  meridian region upgrade --in {region} --confirm {region}");
     } else if nodes.iter().any(|node| node.knows_level > *level) {
         say!("Some nodes run a later release than others: upgrade the others as well.");

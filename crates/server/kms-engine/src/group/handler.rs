@@ -132,7 +132,7 @@ impl NodeHandler for Group {
     }
 
     fn release(&self) -> Release {
-        self.core.release.clone()
+        self.own_release()
     }
 
     fn stop_lease(&self) -> Option<StopLease> {

@@ -85,7 +85,7 @@ impl Group {
     /// Draws the id of the history that this node is about to found.
     pub(crate) fn begin_history(&self) -> io::Result<()> {
         let mark = self.core.positions.history_mark();
-        match self.core.release.knows >= Level::HISTORY_ID && mark.history().is_none() {
+        match mark.history().is_none() {
             true => mark.bind(draw_history(HistoryOrigin::Start)),
             false => Ok(()),
         }
@@ -201,11 +201,7 @@ impl Group {
     /// Returns once the replicated state has the history id and this node's files are bound to it.
     async fn record_history(&self) {
         let mark = self.core.positions.history_mark();
-        let mut applied = self.watch_applied();
-        let has_level = applied.wait_for(|applied| applied.state.level() >= Level::HISTORY_ID);
-        if has_level.await.map(drop).is_err() {
-            return;
-        }
+        self.until_floor().await;
         loop {
             let state = self.applied().state.clone();
             if let Some(history) = state.own_history() {

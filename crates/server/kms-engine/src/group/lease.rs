@@ -56,7 +56,6 @@ impl GroupParts {
         // Before the confirmation: no entry gets past the holder between the two. The leader itself
         // knows of all that is committed.
         let is_leased = question == ReadIndexQuestion::IndexAndLease
-            && self.knows_leases()
             && (node == self.node || self.leases.grant(node));
         match rules::confirm_leadership(self).await {
             ReadIndexAnswer::Index(index) if is_leased => ReadIndexAnswer::Leased(index),
@@ -81,10 +80,5 @@ impl GroupParts {
             }
             ReadIndexAnswer::NotLeader(_) | ReadIndexAnswer::Unconfirmed => None,
         }
-    }
-
-    /// An earlier release that became the leader would not wait for leases.
-    fn knows_leases(&self) -> bool {
-        self.applied.borrow().state.level() >= Level::SERVING_LEASES
     }
 }

@@ -1,21 +1,62 @@
-//! Which releases the nodes of the Region run, and the feature level that all of them know
+//! Raises the Region's feature level, and keeps a node from serving below the floor
 //! (docs/adr/0040-upgrades.md).
-//!
-//! Raised by an operator and never by a timer: it takes away the way back to the release before.
 
-use super::{ChangeError, Group, ProposeError};
-use crate::entropy::OsEntropy;
+use super::{
+    ChangeError, Group, ProposeError,
+    level_plan::{LevelObstacle, MemberRelease, plan},
+};
 use futures::future::join_all;
 use kms_raft::Peer;
-use kms_state::{Command, Level, Origin, Proposal};
+use kms_state::{Command, Level, Origin, Proposal, State};
 use kms_transport::{CallError, Release};
-use kms_types::{Entropy, NodeId, ProposalId, RegionMode};
+use kms_types::{NodeId, RegionMode};
 use std::{collections::BTreeMap, time::Duration};
+use tokio::time::sleep;
 
+/// Clients are waiting while the Region is below the floor.
+const FLOOR_INTERVAL: Duration = Duration::from_millis(100);
+const RAISE_INTERVAL: Duration = Duration::from_secs(2);
 /// Longest wait for a member's release.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer than a link refuses calls to a node that it could not reach.
 const BACKOFF_PAUSE: Duration = Duration::from_millis(600);
+
+/// The Region's level is too low for this node to serve or to change anything.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the Region is at feature level {level}, and this release serves from level {floor}. The raise \
+     waits for {}",
+    obstacle.as_ref().map_or("a leader to commit it".to_owned(), ToString::to_string)
+)]
+pub struct BelowFloor {
+    level: Level,
+    floor: Level,
+    obstacle: Option<LevelObstacle>,
+}
+
+/// Raises the level whenever [`plan`] allows it. Runs until it is dropped.
+pub async fn run_level_raises(group: Group) {
+    let knows = group.core.release.knows;
+    group.until_admitted().await;
+    loop {
+        // An empty state reports the first level too, but its founding entry chooses the level.
+        let is_behind = |state: &State| state.is_bootstrapped() && state.level() < knows;
+        group.until_state(is_behind).await;
+        let is_below_floor = group.check_floor().is_err();
+        let planned = group.raise_if_due(is_below_floor).await;
+        let obstacle = planned.err();
+        let was = std::mem::replace(&mut *group.level_obstacle.lock(), obstacle.clone());
+        if let (true, Err(error)) = (was != obstacle, group.check_floor()) {
+            tracing::warn!("{error}");
+        }
+        sleep(if is_below_floor {
+            FLOOR_INTERVAL
+        } else {
+            RAISE_INTERVAL
+        })
+        .await;
+    }
+}
 
 /// What a Region could be raised to.
 #[derive(Debug)]
@@ -42,8 +83,85 @@ impl Releases {
 
 impl Group {
     /// What this node runs.
-    pub fn own_release(&self) -> &Release {
-        &self.core.release
+    pub fn own_release(&self) -> Release {
+        Release {
+            uptime: self.started.elapsed(),
+            ..self.core.release.clone()
+        }
+    }
+
+    /// Fails if the state here is below the floor. An empty state is not.
+    pub fn check_floor(&self) -> Result<(), BelowFloor> {
+        let floor = self.core.levels.floor;
+        let state = &self.applied().state;
+        match state.is_bootstrapped() && state.level() < floor {
+            true => Err(BelowFloor {
+                level: state.level(),
+                floor,
+                obstacle: self.level_obstacle(),
+            }),
+            false => Ok(()),
+        }
+    }
+
+    /// Completes once the Region is founded and has reached the floor.
+    pub async fn until_floor(&self) {
+        let floor = self.core.levels.floor;
+        self.until_state(|state| state.is_bootstrapped() && state.level() >= floor)
+            .await;
+    }
+
+    /// Like [`Self::check_floor`], but gives the raise at a start some time.
+    pub async fn floor_within(&self, limit: Duration) -> Result<(), BelowFloor> {
+        if self.check_floor().is_err() {
+            drop(tokio::time::timeout(limit, self.until_floor()).await);
+        }
+        self.check_floor()
+    }
+
+    /// Returns what the next raise waited for when this node last asked the members.
+    pub fn level_obstacle(&self) -> Option<LevelObstacle> {
+        let is_behind = self.applied().state.level() < self.core.release.knows;
+        self.level_obstacle.lock().clone().filter(|_| is_behind)
+    }
+
+    /// Returns the level that the Region raises itself to, given these responses.
+    pub fn plan_level(&self, releases: &Releases) -> Result<Option<Level>, LevelObstacle> {
+        let voters: Vec<NodeId> = self.core.raft.voter_ids().collect();
+        let members = releases
+            .members
+            .iter()
+            .map(|(node, release)| MemberRelease {
+                node: *node,
+                is_voter: voters.contains(node),
+                release: release.as_ref().ok(),
+            });
+        // One node's wrong clock must not end a postponement.
+        let now = self.applied().state.outside_time();
+        plan(
+            releases.present,
+            &Vec::from_iter(members),
+            self.core.levels,
+            now,
+        )
+    }
+
+    async fn raise_if_due(&self, is_below_floor: bool) -> Result<(), LevelObstacle> {
+        // A leader of the previous release never raises the level, so any node proposes the floor.
+        let may_raise = || is_below_floor || self.is_leader();
+        if self.plan_level(&self.releases().await)?.is_none() || !may_raise() {
+            return Ok(());
+        }
+        // No member may join between the members' responses and the raise.
+        let _alone = self.changes.write().await;
+        if let Some(to) = self.plan_level(&self.releases().await)? {
+            let raise = self.own_proposal(Command::RaiseLevel { to });
+            match self.propose(raise).await {
+                Ok(_) => tracing::info!(level = %to, "raised the feature level"),
+                Err(error) => tracing::info!(%error, "the feature level is not raised yet"),
+            }
+        }
+        Ok(())
     }
 
     /// Asks every member, learners too, what it runs.
@@ -73,7 +191,7 @@ impl Group {
 
     async fn release_of(&self, node: NodeId, peer: &Peer) -> Result<Release, CallError> {
         match node == self.core.node {
-            true => Ok(self.core.release.clone()),
+            true => Ok(self.own_release()),
             false => self.core.client.release(node, peer, RELEASE_TIMEOUT).await,
         }
     }
@@ -83,7 +201,7 @@ impl Group {
         for _ in 0..2 {
             match self.release_of(node, peer).await {
                 Ok(release) => return Some(release),
-                Err(_) => tokio::time::sleep(BACKOFF_PAUSE).await,
+                Err(_) => sleep(BACKOFF_PAUSE).await,
             }
         }
         self.release_of(node, peer).await.ok()
@@ -99,12 +217,9 @@ impl Group {
                 "not every node supports feature level {to}"
             )));
         }
-        let entropy: &mut dyn Entropy = &mut OsEntropy;
         let proposal = Proposal {
-            id: ProposalId::from_random(entropy.array()),
             origin: Origin::Operator { node: self.node() },
-            expect: None,
-            command: Command::RaiseLevel { to },
+            ..self.own_proposal(Command::RaiseLevel { to })
         };
         match self.propose(proposal).await {
             Ok(_) => Ok(()),
@@ -117,10 +232,6 @@ impl Group {
     pub async fn check_release(&self, node: NodeId, peer: &Peer) -> Result<(), ChangeError> {
         let needs = self.applied().state.level();
         let own_mode = self.core.release.mode;
-        // Every release knows the first level, so that nobody has to be asked.
-        if needs == Level::FIRST && own_mode.is_none() {
-            return Ok(());
-        }
         let release = self.release_of_newcomer(node, peer).await;
         let release = release.ok_or_else(|| silent(node))?;
         if let Some(Err(mismatch)) = release.mode.map(|mode| mode.check_data(own_mode)) {

@@ -15,6 +15,7 @@ pub(crate) mod key_turns;
 mod leader;
 mod lease;
 mod level;
+mod level_plan;
 mod majority;
 mod membership;
 mod news;
@@ -44,7 +45,8 @@ pub use clock::until_time_begins;
 pub use elsewhere::{KeyStateQuestion, RegionInput};
 pub use handover::run_handover;
 pub use history::run_history_watch;
-pub use level::Releases;
+pub use level::{BelowFloor, Releases, run_level_raises};
+pub use level_plan::{LevelObstacle, LevelPolicy};
 pub use majority::run_majority_watch;
 pub use membership::{ChangeError, VotersLeft};
 pub use news::run_group_news;
@@ -71,9 +73,13 @@ use kms_transport::{
     region_messages::{RememberRequest, remember_reply::Answer as RememberAnswer},
 };
 use kms_types::{NodeId, Region};
+use parking_lot::Mutex;
 use read::ReadQueue;
 use std::{fmt, sync::Arc, time::Duration};
-use tokio::sync::{RwLock, mpsc, watch};
+use tokio::{
+    sync::{RwLock, mpsc, watch},
+    time::Instant,
+};
 
 /// How long [`Group::propose`] tries before the outcome is reported as unknown.
 pub const PROPOSE_DEADLINE: Duration = Duration::from_secs(5);
@@ -130,6 +136,7 @@ pub struct GroupParts {
     pub key: KeyPin,
     /// What it runs.
     pub release: Release,
+    pub levels: LevelPolicy,
     /// The consensus library's handle.
     pub raft: Raft,
     /// Times its elections, and adapts other time limits.
@@ -181,6 +188,8 @@ pub struct Group {
     quorum: Arc<outages::QuorumWatch>,
     handover: Arc<handover::HandoverState>,
     key_turns: Arc<key_turns::KeyTurns>,
+    level_obstacle: Arc<Mutex<Option<LevelObstacle>>>,
+    started: Instant,
 }
 
 impl fmt::Debug for Group {
@@ -208,6 +217,8 @@ impl Group {
             probes: Arc::default(),
             handover: Arc::default(),
             key_turns: Arc::default(),
+            level_obstacle: Arc::default(),
+            started: Instant::now(),
         }
     }
 

@@ -4,7 +4,7 @@
 //! Never reports a failure for a proposal that may yet be committed: that is `OutcomeUnknown`.
 
 use super::{
-    Group, GroupParts, LEADER_CALL_TIMEOUT, PROPOSE_DEADLINE, RETRY_PAUSE,
+    BelowFloor, Group, GroupParts, LEADER_CALL_TIMEOUT, PROPOSE_DEADLINE, RETRY_PAUSE,
     key_turns::RegionalChange, leader::Leader, rules,
 };
 use crate::entropy::OsEntropy;
@@ -26,6 +26,9 @@ pub enum ProposeError {
     /// It was proposed, and whether it was or will be committed could not be learned in time.
     #[error("the outcome of the change is not known after {0:?}")]
     OutcomeUnknown(Duration),
+    /// It was certainly not proposed.
+    #[error(transparent)]
+    BelowFloor(#[from] BelowFloor),
 }
 
 /// A change that is in force.
@@ -83,6 +86,13 @@ impl Group {
     ) -> Result<Committed, ProposeError> {
         let proposal = proposal.into();
         let deadline = Instant::now() + self.elections().extend(limit);
+        // Every other command assumes the floor. The raise is dated, so it needs the clock's ticks.
+        if !matches!(
+            proposal.command,
+            Command::RaiseLevel { .. } | Command::Tick { .. } | Command::ShowClocks { .. }
+        ) {
+            self.floor_within(limit).await?;
+        }
         let mut attempt_limit = self.elections().extend(LEADER_CALL_TIMEOUT);
         let mut sent = Sent::Never;
         let mut hint = None;

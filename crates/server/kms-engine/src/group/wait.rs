@@ -21,6 +21,15 @@ impl Group {
         }
     }
 
+    /// Completes once `holds` is true for the state here; never after consensus has ended.
+    pub async fn until_state(&self, mut holds: impl FnMut(&State) -> bool) {
+        let mut applied = self.core.applied.clone();
+        let has_ended = applied.wait_for(|now| holds(&now.state)).await.is_err();
+        if has_ended {
+            std::future::pending().await
+        }
+    }
+
     /// The first applied state here for which `holds` is true.
     pub async fn wait_until(
         &self,

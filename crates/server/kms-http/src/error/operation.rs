@@ -363,12 +363,6 @@ fn quota_text(quota: &Quota) -> String {
                  {most_bytes} bytes."
             )
         }
-        // CreateCustomKeyStore has no error for "not supported". A limit of 0 is as true, and
-        // clients know the code.
-        Quota::KeyStoresBeforeUpgrade => {
-            "Custom key stores quota in this region is 0 until you run `meridian region upgrade`."
-                .into()
-        }
         Quota::OnDemandRotations { arn } => format!(
             "The on-demand rotations limit has been reached for the given keyId. No more on-demand \
              rotations can be performed for this key: {arn}"

@@ -155,7 +155,6 @@ fn operation_errors() -> Vec<Error> {
             length_bytes: 40_000,
             most_bytes: 32_768,
         }),
-        Error::LimitExceeded(Quota::KeyStoresBeforeUpgrade),
         Error::LimitExceeded(Quota::OnDemandRotations { arn: arn() }),
         Error::Tag(TagFault::Duplicate("a".into())),
         Error::Tag(TagFault::TooMany {

@@ -24,7 +24,6 @@ impl Answer for BackupParts {}
 impl Admin {
     pub(super) async fn take_backup(&self, request: pb::BackupRequest) -> Reply<BackupParts> {
         let recipients = self.recipients(request.recipients)?;
-        let unconfirmed = |error| AdminError::Unavailable(format!("cannot take a backup: {error}"));
         self.access_keys.wait_for_configured_secrets().await;
         // No error, because a Region that cannot write needs a backup of its keys all the more.
         let lacks_settings = !self.startup_records.wait_for_profile().await;
@@ -32,7 +31,7 @@ impl Admin {
             tracing::warn!("the backup lacks the node's current settings");
         }
         // Whatever was acknowledged before the command is in it.
-        self.group.read_view().await.map_err(unconfirmed)?;
+        self.linearizable_state().await?;
         let applied = self.group.applied();
         let about = backup::about_new(&applied, Trigger::Manual, self.config.mode());
         let about = about.map_err(|error| match error {
@@ -43,7 +42,7 @@ impl Admin {
             manual::continued_positions(&applied.state, request.earlier_positions);
         let domain_keys = backup::domain_keys(&self.access_keys.keyring, &applied.state);
         let source = Source {
-            signer: backup::signature::signer(&applied.state, self.certificates.tls.now()),
+            signer: Some(self.certificates.tls.now()),
             applied,
             about,
             since: None,

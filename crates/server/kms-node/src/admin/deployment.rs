@@ -1,6 +1,7 @@
 //! Takes orders about the deployment from an operator, and reports what the node knows (rule 17).
 
 use kms_admin::{AdminError, admin_messages as pb};
+use kms_engine::group::READ_DEADLINE;
 use kms_failover::risk::secrets::StolenFile;
 use kms_region::{Order, OrderError, deployment_orders};
 use kms_state::{Command, DeploymentFact, Level, SignedOrder, State, encode};
@@ -58,13 +59,19 @@ impl Admin {
 
     pub(super) async fn linearizable_state(&self) -> Reply<State> {
         let view = self.group.read_view().await;
-        Ok(view
-            .map_err(|error| AdminError::Unavailable(error.to_string()))?
-            .state)
+        view.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+        let floor = self.group.floor_within(READ_DEADLINE).await;
+        floor.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+        Ok(self.group.applied().state.clone())
     }
 
-    pub(super) fn require_level(&self, state: &State, needed: Level) -> Reply<()> {
-        if state.level() < needed {
+    async fn apply_order(&self, signed: SignedOrder) -> Reply<pb::DeploymentReply> {
+        let state = self.linearizable_state().await?;
+        let fact = deployment_orders::claimed_fact(&signed);
+        if let Some(needed) = fact
+            .map(|fact| fact.level())
+            .filter(|it| *it > state.level())
+        {
             return Err(AdminError::Refused(format!(
                 "`{}` is at feature level {}, and this needs level {needed}: run `meridian region \
                  upgrade`",
@@ -72,14 +79,6 @@ impl Admin {
                 state.level(),
             )));
         }
-        Ok(())
-    }
-
-    async fn apply_order(&self, signed: SignedOrder) -> Reply<pb::DeploymentReply> {
-        let state = self.linearizable_state().await?;
-        let fact = deployment_orders::claimed_fact(&signed);
-        let level = fact.map_or(Level::DEPLOYMENT_ORDERS, |fact| fact.level());
-        self.require_level(&state, level)?;
         // A revocation with a wrong date would void earlier orders, or allow later ones.
         let now_ms = kms_os::system::now().as_millis();
         let skew_ms =

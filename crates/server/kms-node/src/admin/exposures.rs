@@ -20,10 +20,6 @@ impl Admin {
         request: pb::ExposuresRequest,
     ) -> Reply<pb::ExposuresReply> {
         let state = self.linearizable_state().await?;
-        // An empty list would pass for the end of a theft that could not be recorded.
-        if request.stolen.is_empty() {
-            require_level(&state)?;
-        }
         let mut stolen = Vec::new();
         for name in &request.stolen {
             let (entry, _) = SecretEntry::parse(name)
@@ -103,7 +99,6 @@ impl Admin {
         add: &[NamedNotice],
         remove: &[NamedNotice],
     ) -> Reply<()> {
-        require_level(&self.group.applied().state)?;
         for command in commands(add, remove) {
             self.change(command).await?;
         }
@@ -139,12 +134,4 @@ impl Admin {
 
 fn names(exposed: &BTreeSet<Exposure>) -> BTreeSet<&String> {
     exposed.iter().map(|secret| &secret.name).collect()
-}
-
-fn require_level(state: &State) -> Reply<()> {
-    let why = "recording this needs feature level 7: run `meridian region upgrade`";
-    match state.level() >= Level::NOTICES {
-        true => Ok(()),
-        false => Err(AdminError::Refused(why.into())),
-    }
 }

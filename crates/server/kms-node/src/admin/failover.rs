@@ -53,9 +53,6 @@ impl Admin {
         if lost.is_empty() {
             return done("this Region knows of no lost IAM change".to_owned());
         }
-        if state.level() < Level::LOST_PARTS {
-            return refused("this needs feature level 8: run `meridian region upgrade`");
-        }
         if lost.iter().any(|change| !seen.contains(change)) {
             return refused("the lost changes are others now: repeat the command");
         }

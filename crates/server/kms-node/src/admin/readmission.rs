@@ -17,7 +17,6 @@ impl Admin {
     ) -> Reply<pb::ReadmitNodeReply> {
         // Read before the member's key, so that a removal in between is not covered.
         let state = self.linearizable_state().await?;
-        self.require_level(&state, Level::READMISSIONS)?;
         let key = self.group.member_key(node).await.ok_or_else(|| {
             AdminError::Refused(format!(
                 "node {node} is not a member, or does not report its key"

@@ -124,9 +124,7 @@ impl Admin {
         nodes.retain(|region, _| directory.voters.contains_key(region));
         // `addresses` is about the other Regions only.
         nodes.insert(self.config.region.clone(), self.own_addresses());
-        // An earlier release refuses an invitation with these fields.
-        let has_level = state.level() >= Level::DEPLOYMENT_ORDERS;
-        let revoked = state.revoked_operators().into_iter().filter(|_| has_level);
+        let revoked = state.revoked_operators().into_iter();
         let orders = state.deployment_orders().map(|(_, it)| it.signed.clone());
         let invitation = Invitation {
             deployment_orders: orders.map(Hex).collect(),

@@ -110,6 +110,7 @@ impl Admin {
             deployment: self.config.deployment.to_string(),
             version: env!("CARGO_PKG_VERSION").into(),
             level: state.level().number(),
+            level_wait: self.group.level_obstacle().map(|it| it.to_string()),
             knows_level: self.config.release().knows.number(),
             record_time_ms: knows_time.then(|| self.group.record_time().as_millis()),
             uptime_ms: millis(self.started.elapsed()),

@@ -53,6 +53,11 @@ impl Admin {
             level: releases.present.number(),
             next_level: next.number(),
             nodes: nodes.collect(),
+            level_wait: self
+                .group
+                .plan_level(releases)
+                .err()
+                .map(|it| it.to_string()),
         }
     }
 }

@@ -174,7 +174,7 @@ impl StateCredentials {
         if standing == SecretStanding::Current {
             *current_at.write() = Some(position.clone());
         }
-        standing.is_accepted(self.view.level())
+        standing.is_accepted()
     }
 
     /// In a twin, whose users have no access keys and whose roles trust what is not here, each

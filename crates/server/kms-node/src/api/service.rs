@@ -11,6 +11,7 @@ pub(crate) mod record;
 pub(crate) use completion::Completion;
 
 use kms_audit::{AuditLog, Event};
+use kms_engine::group::READ_DEADLINE;
 use kms_engine::{
     decide::{Decider, NOT_ADMITTED},
     entropy::id_bytes,
@@ -57,6 +58,8 @@ const EXCLUDED: &str = "This Region was removed from its deployment, or rolled b
                         earlier state. Send the request to another Region.";
 
 /// How long refusals without a record may be without a number in the audit log.
+const BELOW_FLOOR: &str = "The feature level of this Region is too low for this node's release. \
+    `meridian status` shows what its raise waits for.";
 const REPORT_PERIOD: Duration = Duration::from_secs(60);
 
 /// One node's API.
@@ -101,6 +104,12 @@ impl Service {
             return Err(Error::Unavailable(NOT_ADMITTED));
         }
         // Boxed: every request would carry room for it.
+        let group = &self.decider.group;
+        if group.check_floor().is_err()
+            && Box::pin(group.floor_within(READ_DEADLINE)).await.is_err()
+        {
+            return Err(Error::Unavailable(BELOW_FLOOR));
+        }
         if !self.readiness.is_checked() && !Box::pin(self.readiness.until_checked()).await {
             return Err(Error::Unavailable(STARTING));
         }
@@ -115,6 +124,10 @@ impl Service {
                 return Err(Error::Unavailable(CATCHING_UP));
             }
             view = self.decider.view().await?;
+        }
+        // The state may have been empty until the view was taken.
+        if group.check_floor().is_err() {
+            return Err(Error::Unavailable(BELOW_FLOOR));
         }
         if view.is_excluded() {
             return Err(Error::Unavailable(EXCLUDED));

@@ -72,27 +72,26 @@ impl<T> ChangeRecorder<T> for ChangeAudit<'_, T> {
         details: &T,
     ) -> Result<Proposal, Box<dyn Error>> {
         let outbox = self.outbox;
-        if outbox.group.applied().state.level() >= Level::AUDIT_OUTBOX {
-            let draft = AuditDraft {
-                event: self.event,
-                node: outbox.group.node(),
-                log: outbox.audit.id().to_owned(),
-                json: (self.drafter)(details)?,
-            };
-            proposal.command = Command::Audited {
-                draft: draft.into(),
-                command: Box::new(proposal.command),
-            };
-            let claim = || outbox.claim(self.event);
-            self.change.claim.get_or_insert_with(claim);
-        }
+        let draft = AuditDraft {
+            event: self.event,
+            node: outbox.group.node(),
+            log: outbox.audit.id().to_owned(),
+            json: (self.drafter)(details)?,
+        };
+        proposal.command = Command::Audited {
+            draft: draft.into(),
+            command: Box::new(proposal.command),
+        };
+        let claim = || outbox.claim(self.event);
+        self.change.claim.get_or_insert_with(claim);
         self.completion.require(&outbox.requests);
         Ok(proposal)
     }
 
     fn after_proposal(&mut self, result: Result<&Outcome, &ProposeError>) {
         self.change.effect = match result {
-            Ok(Outcome::Refused(_)) | Err(ProposeError::NoLeader(_)) => Effect::None,
+            Ok(Outcome::Refused(_))
+            | Err(ProposeError::NoLeader(_) | ProposeError::BelowFloor(_)) => Effect::None,
             Ok(Outcome::RecordProposed { .. }) => Effect::AwaitsRegions,
             Ok(_) => Effect::Applied,
             Err(ProposeError::OutcomeUnknown(_)) => Effect::Unknown,

@@ -60,7 +60,6 @@ struct Done {
 struct Occasion {
     records_in_full_files: u64,
     members: BTreeMap<NodeId, NodeIncarnation>,
-    level: Level,
     /// Of Region time: files grow old, and people move them.
     minute: u64,
 }
@@ -108,7 +107,6 @@ impl AuditFiles {
         Occasion {
             records_in_full_files: self.audit.records_in_full_files(),
             members: self.group.member_incarnations(),
-            level: state.level(),
             minute: minute(state.region_time()),
         }
     }
@@ -142,8 +140,7 @@ impl AuditFiles {
     /// False if the round was too short. The newest first: after an upgrade there may be thousands,
     /// for which no new copy is to wait.
     async fn compress_all(&self, files: &[FullFile]) -> bool {
-        let level = self.group.applied().state.level();
-        if !self.is_compressing || level < Level::COMPRESSED_AUDIT {
+        if !self.is_compressing {
             return true;
         }
         let mut files = files.to_vec();

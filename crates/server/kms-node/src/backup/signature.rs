@@ -78,11 +78,6 @@ impl Authenticity {
     }
 }
 
-/// Returns the identity that signs backups of this state. Earlier releases cannot read signed ones.
-pub(crate) fn signer(state: &State, identity: Arc<TlsIdentity>) -> Option<Arc<TlsIdentity>> {
-    (state.level() >= Level::SIGNED_BACKUPS).then_some(identity)
-}
-
 /// Writes the signature for what `content` will write after it.
 pub(super) fn write(
     signer: &TlsIdentity,

@@ -166,7 +166,7 @@ impl AccessKeys {
     pub(crate) fn unverifiable(&self, state: &State) -> Vec<String> {
         let signing = self.keyring.signing_keys();
         let mut configured = self.configured.secrets();
-        configured.retain(|secret| self.standing(state, secret).is_accepted(state.level()));
+        configured.retain(|secret| self.standing(state, secret).is_accepted());
         let unusable = state.identity().access_key_secrets().filter(|secret| {
             let own = state.region().and_then(|region| secret.regions.get(region));
             let is_in_use = self.configured.contains(&secret.id)

@@ -16,11 +16,10 @@ impl AccessKeys {
             return;
         }
         // A witness has no domain keys, and serves no requests.
-        let is_needed = |state: &State| {
-            state.level() >= Level::RETIRED_SECRETS && state.domain_keys().next().is_some()
-        };
-        let mut applied = self.group.watch_applied();
-        drop(applied.wait_for(|applied| is_needed(&applied.state)).await);
+        self.group
+            .until_state(|state| state.domain_keys().next().is_some())
+            .await;
+        self.group.until_floor().await;
         loop {
             match self.next_sync_step().await {
                 FileSync::Done => return,

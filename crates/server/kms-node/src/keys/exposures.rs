@@ -66,7 +66,7 @@ fn distrusted_signers(state: &State) -> BTreeMap<Vec<u8>, Distrust> {
 impl AccessKeys {
     pub(crate) fn node_secrets(&self, state: &State, has_issuer: bool) -> NodeSecrets {
         let mut in_file = self.configured.secrets();
-        in_file.retain(|secret| self.standing(state, secret).is_accepted(state.level()));
+        in_file.retain(|secret| self.standing(state, secret).is_accepted());
         let works = |id: &&String| {
             state.identity().access_key_secret(id).is_some()
                 || in_file.iter().any(|secret| secret.id == *id)

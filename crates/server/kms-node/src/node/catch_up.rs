@@ -74,6 +74,8 @@ impl DenialCatchUp {
         if link.regions().is_empty() || self.group.applied().state.directory().is_none() {
             return self.group.quorum_outages();
         }
+        // Nothing arrives from other Regions below the floor.
+        self.group.until_floor().await;
         // A summary from before the quorum could be hours old, and no request is served until then.
         while self.group.read_view().await.is_err() {
             sleep(RETRY_PAUSE).await;

@@ -41,21 +41,15 @@ impl Subject {
     fn version(self, state: &State) -> Option<Version> {
         Some(match self {
             Self::Directory => (None, state.directory()?.generation),
-            // Such Regions take no orders, or no relayed records, so they have none to wait for.
-            Self::Operators if state.level() < Level::DEPLOYMENT_ORDERS => (None, u64::MAX),
             Self::Operators => (None, operator_denials(state)),
-            Self::RelayedIam
-                if state.level() < Level::SIGNED_IDENTITIES
-                    || state.identity_signer().is_none() =>
-            {
-                (
-                    Some(Epoch {
-                        counter: u64::MAX,
-                        region: state.region()?.clone(),
-                    }),
-                    0,
-                )
-            }
+            // Such a Region takes no relayed records, so it has none to wait for.
+            Self::RelayedIam if state.identity_signer().is_none() => (
+                Some(Epoch {
+                    counter: u64::MAX,
+                    region: state.region()?.clone(),
+                }),
+                0,
+            ),
             Self::Iam | Self::RelayedIam => {
                 let position = state.identity().position();
                 (position.epoch.clone(), position.sequence)
@@ -101,8 +95,7 @@ impl DenialSummary {
     /// Returns `true` if a Region in this state has nothing left to wait for.
     pub(super) fn is_applied_in(&self, state: &State) -> bool {
         let has_order = |it| state.has_stop_order(it, RestrictionStage::Imposed);
-        let has_orders =
-            state.level() < Level::KEY_STOPS || self.restrictions.iter().all(has_order);
+        let has_orders = self.restrictions.iter().all(has_order);
         state.is_excluded() || has_orders && self.is_reached_by(|subject| subject.version(state))
     }
 

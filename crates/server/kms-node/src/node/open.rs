@@ -298,6 +298,7 @@ async fn join_group(
         node: config.node,
         key,
         release: config.release(),
+        levels: config.level_policy(),
         elections: Elections::new(raft.clone(), positions.clone(), config.election),
         regions: link,
         raft,

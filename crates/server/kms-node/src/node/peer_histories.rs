@@ -195,7 +195,7 @@ impl PeerHistories {
                 self.rollback.judge(peer, reply).await;
             }
             self.compare_digests(peer, &replies);
-            if state.level() >= Level::HISTORY_ID && !state.is_excluded() {
+            if !state.is_excluded() {
                 self.compare(&state, peer, voter.incarnation, &replies)
                     .await;
             }

@@ -2,7 +2,7 @@
 //! other Regions only briefly at startup.
 
 use kms_engine::{
-    group::{Group, READ_DEADLINE, StorageFault},
+    group::{BelowFloor, Group, READ_DEADLINE, StorageFault},
     keyring::RegionKeyRing,
     rounds::next_round,
 };
@@ -41,6 +41,8 @@ pub(crate) enum NotReady {
     DiskFull,
     #[error("it is not admitted to its Region")]
     NotAdmitted,
+    #[error(transparent)]
+    BelowFloor(BelowFloor),
     #[error("it has no contact with a leader that has a quorum")]
     NoQuorum,
     #[error("it is catching up with the log")]
@@ -203,6 +205,7 @@ impl Readiness {
         require(!self.refusing.load(Ordering::Relaxed), NotReady::Refusing)?;
         require(!self.lacks_room(), NotReady::DiskFull)?;
         require(group.is_admitted(), NotReady::NotAdmitted)?;
+        group.check_floor().map_err(NotReady::BelowFloor)?;
         require(group.hears_its_region(), NotReady::NoQuorum)?;
         require(
             group.entries_behind() <= MOST_ENTRIES_BEHIND,

@@ -24,12 +24,7 @@ pub(super) fn is_unchanged(earlier: &State, now: &State) -> bool {
     let version = |state: &State| {
         let sequences = (state.stop_sequence(), state.register_sequence());
         let identity = state.identity().position().clone();
-        (
-            sequences,
-            identity,
-            state.level(),
-            state.revoked_operators(),
-        )
+        (sequences, identity, state.revoked_operators())
     };
     version(earlier) == version(now)
 }
@@ -41,9 +36,7 @@ pub(super) fn update(mut digests: Digests, earlier: &State, state: &State) -> Di
     let stops = stops.filter(|order| order.stage != RestrictionStage::Lifted);
     digests.insert(STOPS.into(), of_set(stops.map(|order| order.restriction)));
     digests.insert(REVOCATIONS.into(), of_set(state.revoked_operators().keys()));
-    if state.level() >= kms_state::Level::DEPLOYMENT_ORDERS {
-        digests.insert(TRUST.into(), of_set(state.trust_root()));
-    }
+    digests.insert(TRUST.into(), of_set(state.trust_root()));
     let place = state.directory().zip(state.region());
     let is_current = digests.contains_key(IDENTITIES)
         && earlier.identity().position() == state.identity().position();

@@ -40,10 +40,7 @@ impl StartupRecords {
 
     /// Runs until it is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
-        let mut applied = self.group.watch_applied();
-        let has_level =
-            applied.wait_for(|applied| applied.state.level() >= Level::DEPLOYMENT_ORDERS);
-        drop(has_level.await);
+        self.group.until_floor().await;
         loop {
             self.group.until_leader().await;
             match self.apply_orders().await.is_ok() && self.record_profile().await {
@@ -59,7 +56,7 @@ impl StartupRecords {
         let orders = deployment_orders::verify(&state, &*self.operators, &self.orders).orders;
         let mut revoked = self.revoked.clone();
         revoked.retain(|key, _| state.revoked_since(key).is_none());
-        if state.level() < Level::DEPLOYMENT_ORDERS || orders.is_empty() && revoked.is_empty() {
+        if !state.is_bootstrapped() || orders.is_empty() && revoked.is_empty() {
             return Ok(());
         }
         let command = Command::ApplyDeploymentOrders { orders, revoked };
@@ -101,7 +98,7 @@ impl StartupRecords {
 
     fn unrecorded_profile(&self, state: &State) -> Option<&String> {
         self.profile.as_ref().filter(|text| {
-            state.level() >= Level::PROFILE
+            state.is_bootstrapped()
                 && (state.profile() != Some(text) || state.running_since().is_none())
         })
     }

@@ -5,9 +5,9 @@ use kms_engine::{
     decide::Decider,
     entropy::OsEntropy,
     group::{
-        Group, run_admission, run_group_news, run_handover, run_history_watch, run_majority_watch,
-        run_pinning, run_probes, run_raft_timers, run_region_clock, run_state_check,
-        run_stop_lease, until_time_begins,
+        Group, run_admission, run_group_news, run_handover, run_history_watch, run_level_raises,
+        run_majority_watch, run_pinning, run_probes, run_raft_timers, run_region_clock,
+        run_state_check, run_stop_lease, until_time_begins,
     },
     region_driver::{self, RegionHandle},
     timers, usage,
@@ -202,7 +202,10 @@ impl Node {
             archive: self.audit_archive.clone(),
             is_compressing: self.config.audit_compress,
         };
-        tasks.add_endless(audit_files.run());
+        tasks.add_endless(async {
+            audit_files.group.until_floor().await;
+            audit_files.run().await;
+        });
         tasks.add_endless(self.audit_scrub.clone().run());
 
         // The API comes last: what calls need is running by now.
@@ -282,6 +285,7 @@ impl Node {
             // A node that takes no part any more goes on to say so.
             std::future::pending().await
         });
+        tasks.add_endless(run_level_raises(self.group.clone()));
         tasks.add_endless(run_pinning(self.group.clone()));
         tasks.add_endless(run_raft_timers(self.group.clone()));
         tasks.add_endless(run_probes(self.group.clone()));
@@ -339,6 +343,7 @@ impl Node {
             tasks.add_endless(async move {
                 // A rolled-back Region would start a second history in the backup location.
                 rollback.until_done().await;
+                backups.group.until_floor().await;
                 backups.run().await;
             });
         }

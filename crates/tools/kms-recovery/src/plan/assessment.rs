@@ -121,11 +121,6 @@ impl Plan {
                 ));
             }
         }
-        if self.level < Level::ANCESTRY && !request.histories.is_empty() {
-            let warning = "below feature level 7 the choice of a history is not recorded; move \
-                the other's backups to a location of their own";
-            self.warnings.insert(warning.into());
-        }
         Ok(())
     }
 

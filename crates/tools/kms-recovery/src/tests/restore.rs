@@ -32,7 +32,7 @@ fn restore(
             site.region(),
             &dice.voter(),
             Some(&root_keys),
-            |_, _| RestoredPlace::Alone,
+            |_| RestoredPlace::Alone,
             dice.clock(),
         )
         .unwrap();
@@ -148,5 +148,5 @@ fn a_later_signed_state_discredits_an_unsigned_donor() {
         dice,
     );
     assert!(findings(&plan, old.region(), "missing", "unsigned").contains(&key.to_string()));
-    assert_eq!(site.state.level().number(), 6);
+    assert_eq!(site.state.level(), kms_state::Level::NEWEST);
 }

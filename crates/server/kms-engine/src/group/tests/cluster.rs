@@ -412,6 +412,7 @@ async fn start_node(
         node,
         key: tls.key(),
         release: kms_transport::Release::present(),
+        levels: Default::default(),
         records: forwarded.clone(),
         raft: raft.clone(),
         elections: kms_raft::Elections::new(raft.clone(), positions.clone(), timing),

@@ -65,7 +65,7 @@ impl CarryOut for Session {
             _ => Duration::ZERO,
         };
         let view = self.view();
-        let mut message = message.for_levels(view.state.level(), self.levels.get(&to).copied());
+        let mut message = message.for_level(self.levels.get(&to).copied());
         let signing = self.signing.of(&view.state);
         message.sign_identities(&view.state, &signing);
         let attached = self.notary.attach(&view.state, &signing, &message);

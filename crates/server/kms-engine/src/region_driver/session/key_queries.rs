@@ -88,8 +88,7 @@ impl Session {
 
     /// An earlier release would count the query or its reply as a rejected message, and alert.
     fn can_authorize(&self, peer: &Region) -> bool {
-        self.applied.borrow().state.level() >= Level::SUCCESSOR_POLICY
-            && self.levels.get(peer) >= Some(&Level::SUCCESSOR_POLICY)
+        self.levels.get(peer) >= Some(&Level::SUCCESSOR_POLICY)
     }
 
     fn is_silent(&self, peer: &Region) -> bool {

@@ -42,7 +42,7 @@ impl Session {
     pub(super) fn exchange_stops(&mut self) -> Option<Duration> {
         let view = self.view();
         let state = &view.state;
-        if state.level() < Level::KEY_STOPS || state.is_excluded() {
+        if state.is_excluded() {
             return None;
         }
         let now_ms = self.own.lease_time_ms();

@@ -41,8 +41,7 @@ fn absent_replica(request: &Request, view: &State) -> Option<KeyId> {
         KeyRef::Arn(arn) if Some(&arn.region) == view.region() => arn.key,
         _ => return None,
     };
-    let is_upgrading = key.is_multi_region() && view.level() < Level::SUCCESSOR_POLICY;
-    (view.key(&key).is_none() && (is_upgrading || is_proposed_member(view, key))).then_some(key)
+    (view.key(&key).is_none() && is_proposed_member(view, key)).then_some(key)
 }
 
 async fn view_with(decider: &Decider, key: KeyId) -> Option<State> {

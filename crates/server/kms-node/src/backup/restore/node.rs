@@ -4,12 +4,12 @@ use kms_crypto::SigningKey;
 use kms_engine::entropy::OsEntropy;
 use kms_raft::Applied;
 use kms_rootkey::{FileProvider, RootKeyError, RootKeyProvider, RootKeys};
-use kms_state::{Command, Level, RegionRole, RestoredPlace, State, Voter};
+use kms_state::{RegionRole, RestoredPlace, State, Voter};
 use kms_types::Entropy;
 use std::{path::PathBuf, sync::Arc};
 use zeroize::Zeroizing;
 
-use super::{RestoreError, UnfinishedRestore, apply, io_error, open_domain_keys, write_data_dir};
+use super::{RestoreError, UnfinishedRestore, io_error, open_domain_keys, write_data_dir};
 use crate::{
     admin::invitation::Invitation,
     config::NodeConfig,
@@ -62,20 +62,10 @@ impl<'a> RestoredNode<'a> {
     }
 
     /// Returns the Region's place, and adds the stops and revocations of any invitation to `state`.
-    pub fn place(&self, state: &mut State, index: &mut u64) -> RestoredPlace {
+    pub fn place(&self, state: &mut State) -> RestoredPlace {
         let Some(invitation) = &self.invitation else {
             return RestoredPlace::Alone;
         };
-        // The node verifies and applies these when it starts.
-        if !invitation.deployment_orders.is_empty() {
-            apply(
-                state,
-                index,
-                Command::RaiseLevel {
-                    to: Level::DEPLOYMENT_ORDERS,
-                },
-            );
-        }
         state.apply_deployment_orders(&[], &invitation.revoked());
         let orders = Vec::from_iter(invitation.stop_orders.iter().map(|it| it.0.clone()));
         *state = state.with_stop_orders(&orders);

@@ -62,7 +62,7 @@ pub(crate) struct Logins {
 impl Logins {
     /// Sends the PIN, unless it is known to be wrong.
     pub(super) async fn login(&self, token: &Token, pin: &Pin) -> Result<(), TokenError> {
-        if self.group.applied().state.level() < Level::KEY_STORES {
+        if !self.group.applied().state.is_bootstrapped() {
             return self.send(token, pin, &[]).await;
         }
         let refused = self.begin(token.name()).await?;

@@ -215,9 +215,6 @@ impl Assessment<'_> {
             Extra::SecretRetired(..) if !self.plan.can_change_identities() => {
                 Remedy::Manual("check that the identity home has replaced it too")
             }
-            Extra::Theft(_) | Extra::Exposure(..) if merged.level() < Level::NOTICES => {
-                Remedy::Manual("raise the feature level, and report it again")
-            }
             // The operator has declined these before, or has lifted them since.
             Extra::Stop(_)
             | Extra::Disabled(_)
