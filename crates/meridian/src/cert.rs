@@ -71,7 +71,7 @@ Name it in their configuration: [tls] issuer = \"issuer.pem\". `meridian init` d
     #[command(after_help = "Examples:
   meridian cert revoke ann.pem                               in every Region of the operator directory or local cluster
   meridian cert revoke ann.pem --admin 10.0.0.1:9101 ...     in the Region of that node
-Unreachable Regions are listed. From feature level 6 they get the revocation from the others.")]
+Unreachable Regions are listed. They get the revocation from the others.")]
     Revoke(RevokeArgs),
     /// Show the owners and expiry dates of certificates.
     #[command(after_help = "Examples:

@@ -7,7 +7,7 @@
 //! * The holder has no copy, because it was restored from an older backup. The key is lost with
 //!   its primary. Once that is removed, the unsafe promotion gives the key up (rule 12).
 
-use kms_state::{ControlRecord, Level, PromiseAnswer, State};
+use kms_state::{ControlRecord, PromiseAnswer, State};
 use kms_types::Region;
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -267,12 +267,12 @@ impl NodeCalls for Exit {
         _: &Peer,
         kind: ProbeKind,
         timeout: Duration,
-    ) -> Result<Option<ProbeReply>, CallError> {
+    ) -> Result<ProbeReply, CallError> {
         match self
             .ask(self.neighbour(node), Request::Probe(kind), timeout)
             .await?
         {
-            Reply::Probe(reply) => Ok(Some(reply)),
+            Reply::Probe(reply) => Ok(reply),
             _ => nonsense(),
         }
     }
@@ -399,17 +399,12 @@ impl NodeCalls for Exit {
         }
     }
 
-    async fn key(
-        &self,
-        node: NodeId,
-        _: &Peer,
-        timeout: Duration,
-    ) -> Result<Option<KeyPin>, CallError> {
+    async fn key(&self, node: NodeId, _: &Peer, timeout: Duration) -> Result<KeyPin, CallError> {
         match self
             .ask(self.neighbour(node), Request::Boot, timeout)
             .await?
         {
-            Reply::Boot(_, key) => Ok(Some(key)),
+            Reply::Boot(_, key) => Ok(key),
             _ => nonsense(),
         }
     }
@@ -419,12 +414,12 @@ impl NodeCalls for Exit {
         node: NodeId,
         _: &Peer,
         timeout: Duration,
-    ) -> Result<Option<NodeHistory>, CallError> {
+    ) -> Result<NodeHistory, CallError> {
         match self
             .ask(self.neighbour(node), Request::History, timeout)
             .await?
         {
-            Reply::History(history) => Ok(Some(history)),
+            Reply::History(history) => Ok(history),
             _ => nonsense(),
         }
     }

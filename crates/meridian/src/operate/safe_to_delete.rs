@@ -21,8 +21,7 @@ pub struct SafeToDeleteArgs {
     #[arg(long, value_name = "SPAN", default_value = "90d")]
     unused_for: Span,
     /// Accept that records of a removed or replaced node, or from before a restore, may be lost.
-    /// Without this flag the verdict is `unknown` until that loss is older than --unused-for,
-    /// and while a node runs a release before 0.2.0.
+    /// Without this flag the verdict is `unknown` until that loss is older than --unused-for.
     #[arg(long)]
     ignore_former_nodes: bool,
     #[command(flatten)]

@@ -125,7 +125,6 @@ impl<'a> Theft<'a> {
         Ok(match responders.voter(region).map(|voter| voter.role) {
             Some(RegionRole::Data) => Self::Node(region),
             Some(RegionRole::Witness) => Self::Witness(region),
-            // Releases before 0.2.0 describe no directory.
             None => {
                 let status = leader_status(access, Some(region)).await;
                 let status = status.inspect_err(|_| {
@@ -312,7 +311,6 @@ impl Exposures {
                     .insert(format!("{region}: not every node serves"));
             }
             let mut request = request(&region);
-            let mut names = Vec::new();
             for (at, mut node) in serving.nodes.into_iter().enumerate() {
                 // Only recorded exposures differ between nodes.
                 if at > 0 && serving.level < Level::NOTICES {
@@ -324,16 +322,11 @@ impl Exposures {
                             true => at_witnesses.extend(reply.thefts),
                             false => at_data_regions.extend(reply.thefts),
                         }
-                        let mut notices = reply.notices;
-                        if reply.secrets.is_empty() {
-                            notices.clone_from(&reply.names);
-                            names.extend(reply.names);
-                        }
                         if !serving.is_witness {
                             all.notices
                                 .entry(region.clone())
                                 .or_default()
-                                .extend(notices);
+                                .extend(reply.notices);
                         }
                         for secret in reply.secrets {
                             let at = secret.region.parse().unwrap_or_else(|_| region.clone());
@@ -345,7 +338,7 @@ impl Exposures {
                 }
             }
             // Without a response, every kind counts as exposed.
-            for name in names.into_iter().chain(request.stolen) {
+            for name in request.stolen {
                 all.found.entry(name).or_default().insert(region.clone());
             }
         }

@@ -4,7 +4,7 @@ use kms_region::{
     OrderAuthority, OrderError,
     stop::{MAX_STOP_ORDERS, verify_orders},
 };
-use kms_state::{Command, Level, Origin, Outcome, Proposal, Refusal, SignedOrder, State};
+use kms_state::{Command, Origin, Outcome, Proposal, Refusal, SignedOrder, State};
 
 use crate::group::{Group, ProposeError, ReadError};
 

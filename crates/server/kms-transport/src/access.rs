@@ -37,7 +37,6 @@ const REMOVED_REGION_PAUSE: Duration = Duration::from_secs(1);
 const REMOVED_REGION_QUERIES: u32 = 16;
 
 const HISTORY_PATH: &str = "/kms.region.v1.Region/History";
-const INTRODUCE_PATH: &str = "/kms.raft.v1.Node/Introduce";
 
 /// Who may call.
 #[derive(Debug, Clone)]
@@ -148,13 +147,9 @@ impl AccessCheck {
 
     /// Returns the caller's history, unless it conflicts with this node's.
     fn check_history(&self, request: &http::Request<Body>) -> Result<NodeHistory, Status> {
-        let named = caller_history::of(request)?;
-        let history = named.unwrap_or(NodeHistory::Unidentified);
-        // The answer to its introduction tells an earlier release that it is too old.
-        if named.is_some() || request.uri().path() != INTRODUCE_PATH {
-            let compared = self.members.compare_history(history);
-            compared.map_err(Participation::refusal)?;
-        }
+        let history = caller_history::of(request)?;
+        let compared = self.members.compare_history(history);
+        compared.map_err(Participation::refusal)?;
         Ok(history)
     }
 

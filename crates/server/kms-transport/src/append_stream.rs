@@ -3,28 +3,24 @@
 
 use futures::{SinkExt, StreamExt, channel::mpsc, stream};
 use std::time::{Duration, Instant};
-use tonic::{Code, Response, Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 use crate::{
     caller_incarnation::PeerChannel,
     proto::raft::{AppendEntriesReply, AppendEntriesRequest, raft_client::RaftClient},
 };
 
-/// Then a stream is opened anew: this node may have another certificate, the peer another release.
+/// Then a stream is opened anew: this node may have another certificate.
 const LIFETIME: Duration = Duration::from_secs(10);
 
 /// The sending end; carries one request at a time.
 #[derive(Debug, Default)]
-pub(crate) struct AppendStream(Option<(Instant, Way)>);
+pub(crate) struct AppendStream(Option<(Instant, OpenStream)>);
 
 #[derive(Debug)]
-enum Way {
-    Stream(
-        mpsc::Sender<AppendEntriesRequest>,
-        Box<Streaming<AppendEntriesReply>>,
-    ),
-    /// To a release that knows no streams.
-    Calls(Box<RaftClient<PeerChannel>>),
+struct OpenStream {
+    requests: mpsc::Sender<AppendEntriesRequest>,
+    replies: Box<Streaming<AppendEntriesReply>>,
 }
 
 impl AppendStream {
@@ -38,53 +34,38 @@ impl AppendStream {
     ) -> Result<Response<AppendEntriesReply>, Status> {
         // One that has ended while it was idle says nothing of the peer, who may have restarted.
         // Consensus takes any message twice.
-        if let Some((since, mut way)) = self.0.take()
+        if let Some((since, mut open)) = self.0.take()
             && since.elapsed() < LIFETIME
-            && let Ok(reply) = way.exchange(request.clone()).await
+            && let Ok(reply) = open.exchange(request.clone()).await
         {
-            self.0 = Some((since, way));
+            self.0 = Some((since, open));
             return Ok(Response::new(reply));
         }
-        let (way, reply) = Way::open(RaftClient::new(channel), request).await?;
-        self.0 = Some((Instant::now(), way));
+        let (open, reply) = OpenStream::open(RaftClient::new(channel), request).await?;
+        self.0 = Some((Instant::now(), open));
         Ok(Response::new(reply))
     }
 }
 
-impl Way {
+impl OpenStream {
     /// The first request travels with the opening, which so costs no round trip.
     async fn open(
         mut client: RaftClient<PeerChannel>,
         first: AppendEntriesRequest,
     ) -> Result<(Self, AppendEntriesReply), Status> {
         let (requests, later) = mpsc::channel(1);
-        let all = stream::iter([first.clone()]).chain(later);
-        match client.append_stream(all).await {
-            Ok(opened) => {
-                let mut replies = Box::new(opened.into_inner());
-                let reply = replies.message().await?.ok_or_else(ended)?;
-                Ok((Self::Stream(requests, replies), reply))
-            }
-            Err(status) if status.code() == Code::Unimplemented => {
-                let mut way = Self::Calls(Box::new(client));
-                let reply = way.exchange(first).await?;
-                Ok((way, reply))
-            }
-            Err(status) => Err(status),
-        }
+        let all = stream::iter([first]).chain(later);
+        let mut replies = Box::new(client.append_stream(all).await?.into_inner());
+        let reply = replies.message().await?.ok_or_else(ended)?;
+        Ok((Self { requests, replies }, reply))
     }
 
     async fn exchange(
         &mut self,
         request: AppendEntriesRequest,
     ) -> Result<AppendEntriesReply, Status> {
-        match self {
-            Self::Stream(requests, replies) => {
-                requests.feed(request).await.map_err(|_| ended())?;
-                replies.message().await?.ok_or_else(ended)
-            }
-            Self::Calls(client) => Ok(client.append_entries(request).await?.into_inner()),
-        }
+        self.requests.feed(request).await.map_err(|_| ended())?;
+        self.replies.message().await?.ok_or_else(ended)
     }
 }
 

@@ -4,7 +4,7 @@ use crate::{Participation, node_service::MembersOpinion};
 use kms_os::error::explain;
 use std::error::Error;
 use std::time::Duration;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 
 /// A call to a peer that brought no answer.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -70,15 +70,5 @@ fn describe(status: &Status) -> String {
     match status.source() {
         Some(cause) => format!("{}: {}", status.message(), explain(cause)),
         None => status.message().to_owned(),
-    }
-}
-
-/// Turns the refusal of a release that lacks a method into `None`.
-pub(crate) fn if_implemented<T>(
-    result: Result<Response<T>, Status>,
-) -> Result<Response<Option<T>>, Status> {
-    match result {
-        Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
-        result => Ok(result?.map(Some)),
     }
 }

@@ -69,11 +69,12 @@ impl CallerHistory {
     }
 }
 
-/// Returns the history that the caller names, or `None` for a release without history ids.
-pub(crate) fn of(request: &http::Request<Body>) -> Result<Option<NodeHistory>, Status> {
+/// Returns the history that the caller names.
+pub(crate) fn of(request: &http::Request<Body>) -> Result<NodeHistory, Status> {
     let parse = |value: &http::HeaderValue| {
         let history = value.to_str().ok().and_then(|text| text.parse().ok());
         history.ok_or_else(|| Status::invalid_argument("the caller's history is malformed"))
     };
-    request.headers().get(HEADER).map(parse).transpose()
+    let named = request.headers().get(HEADER);
+    named.map_or(Ok(NodeHistory::Unidentified), parse)
 }

@@ -1,7 +1,7 @@
 //! Calls of the node service, typed. Retries nothing: the group decides what may be repeated.
 
 use crate::{
-    call_error::{CallError, if_implemented},
+    call_error::CallError,
     caller_incarnation::PeerChannel,
     limits::{MAX_RAFT_MESSAGE_BYTES, PROBE_PADDING},
     node_service::{
@@ -124,14 +124,8 @@ pub trait NodeCalls: Send + Sync + 'static {
     /// Asks which start of a node answers at its address.
     async fn boot(&self, node: NodeId, peer: &Peer, timeout: Duration) -> Result<Boot, CallError>;
 
-    /// Asks a node for the key of its certificate, at the address where its Region reaches it; none
-    /// if it runs a release that pins none.
-    async fn key(
-        &self,
-        node: NodeId,
-        peer: &Peer,
-        timeout: Duration,
-    ) -> Result<Option<KeyPin>, CallError>;
+    /// Asks a node for the key of its certificate, at the address where its Region reaches it.
+    async fn key(&self, node: NodeId, peer: &Peer, timeout: Duration) -> Result<KeyPin, CallError>;
 
     /// Asks a node which release it runs.
     async fn release(
@@ -141,13 +135,13 @@ pub trait NodeCalls: Send + Sync + 'static {
         timeout: Duration,
     ) -> Result<Release, CallError>;
 
-    /// Asks a node for the history of its log; none if it runs a release without history ids.
+    /// Asks a node for the history of its log.
     async fn history(
         &self,
         node: NodeId,
         peer: &Peer,
         timeout: Duration,
-    ) -> Result<Option<NodeHistory>, CallError>;
+    ) -> Result<NodeHistory, CallError>;
 
     /// Asks a node for the hashes of its state. The simulation compares states by itself.
     async fn state_hashes(
@@ -159,14 +153,14 @@ pub trait NodeCalls: Send + Sync + 'static {
         Err(CallError::Refused("states are not hashed".to_owned()))
     }
 
-    /// Probes a node. Returns `None` if it responds, but its release has no probes.
+    /// Probes a node.
     async fn probe(
         &self,
         node: NodeId,
         peer: &Peer,
         kind: pb::ProbeKind,
         timeout: Duration,
-    ) -> Result<Option<pb::ProbeReply>, CallError>;
+    ) -> Result<pb::ProbeReply, CallError>;
 
     /// A node that could not be reached is back: the next call to it is not held back.
     fn came_back(&self, node: NodeId);
@@ -218,7 +212,7 @@ impl NodeCalls for NodeClient {
         peer: &Peer,
         kind: pb::ProbeKind,
         timeout: Duration,
-    ) -> Result<Option<pb::ProbeReply>, CallError> {
+    ) -> Result<pb::ProbeReply, CallError> {
         use pb::ProbeKind::{Echo, Fitness, Link, Read, ReadAgain};
         let (lane, padding) = match kind {
             Link | Read | ReadAgain => (Lane::Calls, PROBE_PADDING),
@@ -230,7 +224,7 @@ impl NodeCalls for NodeClient {
             kind: kind.into(),
             padding: padding.into(),
         };
-        let call = async |channel| if_implemented(rpc(channel).probe(message).await);
+        let call = async |channel| rpc(channel).probe(message).await;
         self.links
             .link(node, &peer.cluster, lane)
             .call(timeout, call)
@@ -418,15 +412,8 @@ impl NodeCalls for NodeClient {
         decoded(&self.ask_boot(node, peer, timeout).await?.boot)
     }
 
-    async fn key(
-        &self,
-        node: NodeId,
-        peer: &Peer,
-        timeout: Duration,
-    ) -> Result<Option<KeyPin>, CallError> {
-        let reply = self.ask_boot(node, peer, timeout).await?;
-        let key = Some(&reply.key).filter(|key| !key.is_empty());
-        key.map(|key| decoded(key)).transpose()
+    async fn key(&self, node: NodeId, peer: &Peer, timeout: Duration) -> Result<KeyPin, CallError> {
+        decoded(&self.ask_boot(node, peer, timeout).await?.key)
     }
 
     async fn release(
@@ -451,11 +438,9 @@ impl NodeCalls for NodeClient {
         node: NodeId,
         peer: &Peer,
         timeout: Duration,
-    ) -> Result<Option<NodeHistory>, CallError> {
+    ) -> Result<NodeHistory, CallError> {
         let text = self.ask_boot(node, peer, timeout).await?.history;
-        let history = (!text.is_empty())
-            .then(|| text.parse::<NodeHistory>())
-            .transpose();
+        let history = text.parse::<NodeHistory>();
         history.map_err(|error| CallError::Malformed(error.to_string()))
     }
 

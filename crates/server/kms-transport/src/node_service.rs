@@ -106,8 +106,7 @@ pub struct MembersOpinion {
     pub found: Found,
     /// The feature level that the Region goes by.
     pub level: Level,
-    /// The members, with the keys that they are known by. Travels in a field of its own, which a
-    /// release that pins no keys neither sends nor reads.
+    /// The members, with the keys that they are known by. They travel in a field of their own.
     #[serde(skip)]
     pub keys: MemberKeys,
 }

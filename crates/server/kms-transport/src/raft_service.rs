@@ -123,14 +123,6 @@ fn stopped(error: impl Display) -> Status {
 impl RaftRpc for RaftService {
     type AppendStreamStream = BoxStream<'static, Result<pb::AppendEntriesReply, Status>>;
 
-    async fn append_entries(
-        &self,
-        request: Request<pb::AppendEntriesRequest>,
-    ) -> Result<Response<pb::AppendEntriesReply>, Status> {
-        let reply = self.append(sender(&request)?, request.get_ref()).await?;
-        Ok(Response::new(reply))
-    }
-
     async fn append_stream(
         &self,
         request: Request<Streaming<pb::AppendEntriesRequest>>,

@@ -4,7 +4,7 @@
 //! by its timers.
 
 use crate::{
-    call_error::{CallError, if_implemented},
+    call_error::CallError,
     caller_incarnation::CallerIncarnation,
     dialer::Dialer,
     limits::{
@@ -162,8 +162,7 @@ impl TonicRegionLink {
                 let padding = pb::Padding {
                     padding: PROBE_PADDING.into(),
                 };
-                let call =
-                    async |channel| if_implemented(RegionClient::new(channel).echo(padding).await);
+                let call = async |channel| RegionClient::new(channel).echo(padding).await;
                 node.call(DELIVER_TIMEOUT, call).await.is_ok()
             });
         }

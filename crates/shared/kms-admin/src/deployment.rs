@@ -140,7 +140,6 @@ pub async fn announce_nodes(
         .await?;
     let status = leader.status(messages::StatusRequest::default()).await?;
     let nodes: Vec<_> = status.members.into_iter().map(|it| it.cluster).collect();
-    // Nodes before 0.2.0 report no incarnation.
     let Some(incarnation) = status.incarnation.and_then(|it| it.parse().ok()) else {
         return Ok(());
     };

@@ -166,23 +166,15 @@ impl RegionHealth {
             .filter(|alarm| !best.alarms.contains(alarm));
         self.alarms
             .extend(others.map(|alarm| format!("node {node}: {alarm}")));
-        let is_led = self.leader.is_some() && member.is_some_and(|member| is_heard(best, member));
         let problem = match (&view.not_admitted, view.ready) {
             (Some(why), _) => format!("is not participating in its Region: {why}"),
             // The operator directory still lists a node that was removed, and it may still run.
             (None, _) if member.is_none() && !view.is_leader() => return,
             (None, Some(true)) => return self.serving.push(node),
-            (None, Some(false)) => format!(
+            (None, _) => format!(
                 "is not ready: {}",
                 view.not_ready.as_deref().unwrap_or_default()
             ),
-            (None, None) if is_led => {
-                self.unchecked.push(format!(
-                    "node {node} runs a release that does not report its readiness"
-                ));
-                return self.serving.push(node);
-            }
-            (None, None) => "has no known contact with a leader that has a quorum".to_owned(),
         };
         self.alarms.push(format!("node {node}: {problem}"));
     }

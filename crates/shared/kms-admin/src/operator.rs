@@ -37,26 +37,26 @@ pub struct NodeView {
     pub members: Vec<MemberView>,
     /// Why the node takes no part in its Region, if it does not.
     pub not_admitted: Option<String>,
-    /// The result of `GET /ready`. Releases before 0.2.0 do not report it.
+    /// The result of `GET /ready`.
     pub ready: Option<bool>,
     /// Why it is not ready.
     pub not_ready: Option<String>,
-    /// The incarnation of its Region. Releases before 0.2.0 do not report it.
+    /// The incarnation of its Region.
     pub incarnation: Option<String>,
-    /// The id of the history that the node belongs to; none below feature level 5.
+    /// The id of the history that the node belongs to.
     pub history: Option<String>,
     /// Region time, in milliseconds since the epoch.
     pub region_time_ms: u64,
-    /// The date that an audit record would get now. Absent before release 0.2.0, and while a
-    /// restarted node has not learned the time from its Region.
+    /// The date that an audit record would get now. Absent while a restarted node has not
+    /// learned the time from its Region.
     #[serde(skip)]
     pub record_time_ms: Option<u64>,
     /// Keys in the Region.
     pub keys: u64,
     /// Multi-Region keys among them.
     pub multi_region_keys: u64,
-    /// Stopped keys among them; `None` if the node's release does not report it.
-    pub stopped_keys: Option<u64>,
+    /// Stopped keys among them.
+    pub stopped_keys: u64,
     /// The ids of the first 100 of those.
     pub stopped_key_ids: Vec<String>,
     /// The other Regions; only a leader hears from them.
@@ -75,7 +75,7 @@ pub struct NodeView {
     pub own_root_key: String,
     /// The labels of the PKCS#11 tokens that open that file.
     pub root_key_tokens: Vec<String>,
-    /// True if it makes scheduled backups when it leads. Earlier releases do not report it.
+    /// True if it makes scheduled backups when it leads.
     pub backups_configured: Option<bool>,
     /// The alarm that says that the leader's first backup has failed or is late.
     #[serde(skip)]
@@ -315,17 +315,6 @@ impl Operator {
     }
 }
 
-/// Nodes of releases before 0.4.0 have no field for this alarm, so it is found by its text.
-fn backup_failure(reported: Option<String>, alarms: &[String]) -> Option<String> {
-    match reported {
-        Some(alarm) => Some(alarm).filter(|alarm| !alarm.is_empty()),
-        None => alarms
-            .iter()
-            .find(|alarm| alarm.starts_with("no backup"))
-            .cloned(),
-    }
-}
-
 /// For `map_err`: names the node.
 fn at(address: &str) -> impl Fn(AdminError) -> OperatorError + '_ {
     move |error| {
@@ -369,12 +358,12 @@ pub(crate) fn view(status: messages::NodeStatus) -> NodeView {
         record_time_ms: status.record_time_ms,
         keys: status.key_count,
         multi_region_keys: status.multi_region_key_count,
-        stopped_keys: status.stopped_key_count,
+        stopped_keys: status.stopped_key_count.unwrap_or_default(),
         stopped_key_ids: status.stopped_key_ids,
         peers: status.peer_regions.into_iter().map(peer).collect(),
         directory: status.directory.map(directory),
         unsettled_keys: status.unsettled_keys,
-        backup_failure: backup_failure(status.backup_failure, &status.alarms),
+        backup_failure: status.backup_failure.filter(|alarm| !alarm.is_empty()),
         alarms: status.alarms,
         domain_keys: status
             .domain_keys
@@ -458,7 +447,7 @@ fn peer(peer: messages::PeerRegion) -> PeerView {
         last_heard_ms: peer.last_heard_ms,
         lag: peer.lag,
         alarms: peer.alarms,
-        rotations_waiting: (peer.rotations_held_up.len() as u64).max(peer.rotations_waiting),
+        rotations_waiting: peer.rotations_waiting,
         rotations_held_up: peer.rotations_held_up,
         canary_age_ms: peer.canary_age_ms,
         incarnation: peer.incarnation,
@@ -466,21 +455,5 @@ fn peer(peer: messages::PeerRegion) -> PeerView {
         last_refusal: Some(peer.last_refusal).filter(|why| !why.is_empty()),
         isolated: peer.isolated,
         level: peer.level,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_text_of_an_alarm_counts_only_for_an_earlier_release() {
-        let alarms = ["no backup to `/b` has succeeded".to_owned()];
-        assert_eq!(backup_failure(None, &alarms).as_ref(), alarms.first());
-        assert_eq!(backup_failure(Some(String::new()), &alarms), None);
-        assert_eq!(
-            backup_failure(Some("reworded".into()), &[]).as_deref(),
-            Some("reworded")
-        );
     }
 }

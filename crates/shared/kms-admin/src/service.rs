@@ -176,11 +176,9 @@ pub trait AdminHandler: Send + Sync + 'static {
 
 /// Where a refusal names the leader.
 const LEADER: &str = "meridian-leader";
-/// Where an invalid request has its code. Releases before 0.4.0 send none.
+/// Where an invalid request has its code.
 const INVALID_CODE: &str = "meridian-invalid";
 const NO_SUCH_ALIAS: &str = "no-such-alias";
-/// How those releases begin the text of [`AdminError::NoSuchAlias`].
-const NO_SUCH_ALIAS_TEXTS: [&str; 2] = ["cannot find key", "the alias belongs to another Region"];
 
 fn invalid_argument(text: String, code: &'static str) -> Status {
     let mut status = Status::invalid_argument(text);
@@ -191,12 +189,10 @@ fn invalid_argument(text: String, code: &'static str) -> Status {
 }
 
 fn means_no_such_alias(status: &Status) -> bool {
-    match status.metadata().get(INVALID_CODE) {
-        Some(code) => code == NO_SUCH_ALIAS,
-        None => NO_SUCH_ALIAS_TEXTS
-            .iter()
-            .any(|start| status.message().starts_with(start)),
-    }
+    status
+        .metadata()
+        .get(INVALID_CODE)
+        .is_some_and(|code| code == NO_SUCH_ALIAS)
 }
 
 impl From<AdminError> for Status {
@@ -279,6 +275,13 @@ macro_rules! calls {
         impl Admin for AdminService {
             type BackupStream = BoxStream<'static, Result<pb::BackupPart, Status>>;
 
+            async fn status(
+                &self,
+                request: Request<pb::StatusRequest>,
+            ) -> Result<Response<pb::NodeStatus>, Status> {
+                Ok(Response::new(self.0.status(request.into_inner()).await?))
+            }
+
             async fn backup(
                 &self,
                 request: Request<pb::BackupRequest>,
@@ -357,6 +360,28 @@ impl AdminClient {
         })
     }
 
+    /// Returns what the node knows. A node that is older than the previous release is refused,
+    /// because its responses omit facts on which verdicts depend.
+    pub async fn status(
+        &mut self,
+        request: pb::StatusRequest,
+    ) -> Result<pb::NodeStatus, AdminError> {
+        let status = self
+            .rpc
+            .status(within(ADMIN_TIMEOUT, request))
+            .await?
+            .into_inner();
+        // Every node has sent this field since 0.4.0.
+        match status.backup_failure {
+            Some(_) => Ok(status),
+            None => Err(AdminError::Refused(format!(
+                "it runs release {}, and this program works with 0.4.0 or later: upgrade the \
+                 node, or use the program of its release",
+                kms_os::table::escape_text(&status.version)
+            ))),
+        }
+    }
+
     /// Takes a backup of the Region.
     pub async fn backup(&mut self, request: pb::BackupRequest) -> Result<BackupParts, AdminError> {
         let request = within(ADMIN_TIMEOUT, request);
@@ -397,8 +422,6 @@ fn within<T>(limit: Duration, message: T) -> Request<T> {
 
 calls! {
     {
-        /// What the node knows.
-        status(StatusRequest) -> NodeStatus;
         /// Founds the Region.
         found(FoundRequest) -> ChangeReply;
         /// Adds a learner and waits until it has caught up.
@@ -493,7 +516,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_of_a_missing_alias_counts_only_for_an_earlier_release() {
+    fn a_missing_alias_is_recognized_by_its_code_and_not_by_its_text() {
         let text = || "cannot find key `alias/a`".to_owned();
         for error in [
             AdminError::NoSuchAlias("reworded".into()),
@@ -503,7 +526,5 @@ mod tests {
             assert_eq!(status.code(), Code::InvalidArgument);
             assert_eq!(AdminError::from(status), error);
         }
-        let earlier = AdminError::from(Status::invalid_argument(text()));
-        assert_eq!(earlier, AdminError::NoSuchAlias(text()));
     }
 }

@@ -71,7 +71,7 @@ impl Rebuild<'_> {
     ) -> Result<RebuiltRegion, RecoveryError> {
         let voter = self.directory.voters.get(region);
         let voter = voter.ok_or_else(|| RecoveryError::UnknownRegion(region.clone()))?;
-        let place = |_: &mut _, _: &mut _| RestoredPlace::Among(Box::new(self.directory.clone()));
+        let place = |_: &mut _| RestoredPlace::Among(Box::new(self.directory.clone()));
         let RebuiltRegion {
             mut state,
             mut index,

@@ -192,7 +192,7 @@ impl Survey {
         let serving = directory.voters.iter().filter(|(region, voter)| {
             leaders
                 .clone()
-                .any(|it| it.region == region.as_str() && may_be(it, voter.incarnation))
+                .any(|it| it.region == region.as_str() && runs(it, voter.incarnation))
         });
         serving.map(|it| it.0.clone()).collect()
     }
@@ -202,7 +202,7 @@ impl Survey {
         let voters = directory.voters.values().map(|it| it.incarnation);
         let known = voters.chain(directory.removed.keys().copied());
         self.nodes
-            .retain(|_, view| known.clone().any(|it| may_be(view, it)));
+            .retain(|_, view| known.clone().any(|it| runs(view, it)));
     }
 
     /// An old kit still opens the backups from before its replacement, which would pass for
@@ -409,9 +409,6 @@ fn is_serving_leader(view: &NodeView) -> bool {
     view.is_leader() && view.ready != Some(false)
 }
 
-/// Nodes before 0.2.0 report no incarnation.
-fn may_be(view: &NodeView, incarnation: Incarnation) -> bool {
-    view.incarnation
-        .iter()
-        .all(|it| *it == incarnation.to_string())
+fn runs(view: &NodeView, incarnation: Incarnation) -> bool {
+    view.incarnation == Some(incarnation.to_string())
 }

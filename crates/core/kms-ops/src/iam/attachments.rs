@@ -11,7 +11,7 @@ use super::{
     page::page,
     write::{self, Change},
 };
-use crate::authorization::aws_policies::{self, AwsPolicy};
+use crate::authorization::aws_policies::{self};
 
 /// Most managed policies on one user, group or role [IAM:limits].
 const MOST_ATTACHED: usize = 10;

@@ -5,7 +5,7 @@ use kms_state::{Backend, KeyStore, KeyStoreChange};
 use kms_types::{ConnectionState, CustomKeyStoreType};
 
 use crate::{
-    AuditFacts, Decision, Env, Error, Quota,
+    AuditFacts, Decision, Env, Error,
     decision::DecisionContext,
     key_stores::{self, KeyStoreError, StoreMembers},
 };

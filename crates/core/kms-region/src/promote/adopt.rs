@@ -2,7 +2,7 @@
 //! committed record was accepted by a majority, so one of the promises names it or a later one
 //! (C5).
 
-use kms_state::{Command, ControlRecord, Level, Outcome, RecordError, Refusal};
+use kms_state::{Command, ControlRecord, Outcome, RecordError, Refusal};
 use kms_types::KeyId;
 
 use super::{Promotions, Purpose, identities::IdentityReadiness};

@@ -1,7 +1,7 @@
 //! Rule 19: a candidate for the identity key first takes the newest identity records of any Region
 //! that responds. `iam/relay.rs` fetches them.
 
-use kms_state::{Level, Position, PromiseAnswer};
+use kms_state::{Position, PromiseAnswer};
 use kms_types::{KeyId, Region, Timestamp};
 use std::collections::BTreeMap;
 

@@ -12,7 +12,7 @@ use std::{
 };
 
 use super::{
-    Meta, State,
+    State,
     table::{Record, StoredTable, Table},
 };
 use crate::{

@@ -3,7 +3,7 @@
 
 use kms_types::{KeyId, Region};
 
-use super::{Meta, Notice, State};
+use super::{Notice, State};
 use crate::{
     ControlRecord, DeploymentFact, DeploymentOrder, Key, Level, Lockout, RegionKeyNames,
     SignedOrder, StolenItem, TheftAcknowledgement, TheftId, TheftReport, Voter,

@@ -1,7 +1,7 @@
 //! `meridian local add-region|remove-region`.
 
 use clap::Args;
-use kms_admin::{OperatorError, confirm::ConfirmArgs, node_file::Role};
+use kms_admin::{confirm::ConfirmArgs, node_file::Role};
 use kms_os::system::OsEntropy;
 use kms_types::{NodeId, Region};
 use serde_json::json;

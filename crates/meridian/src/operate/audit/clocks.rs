@@ -52,7 +52,7 @@ impl RegionClocks {
                 Some(time_ms) if time_ms.abs_diff(operator_ms) <= AGREEING_MS => operator_ms,
                 Some(time_ms) => time_ms,
                 None => {
-                    let why = "its nodes lack a quorum, are catching up or are older than 0.2.0";
+                    let why = "its nodes lack a quorum or are catching up";
                     clocks.guessed.insert(region.to_owned(), why);
                     view.region_time_ms.max(operator_ms)
                 }

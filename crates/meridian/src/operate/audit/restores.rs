@@ -6,11 +6,10 @@ use std::collections::BTreeMap;
 use super::{Unseen, clocks::RegionClocks, table};
 
 /// What a node says of its Region. The greatest answer of a Region's nodes counts, because they
-/// share one state, but some may be behind or too old to tell.
+/// share one state, but some may be behind.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Restore {
     Never,
-    Unknown,
     Undated,
     /// In seconds since 1970.
     At(u32),
@@ -21,12 +20,11 @@ pub(super) struct Restores(BTreeMap<String, Restore>);
 
 impl Restores {
     pub(super) fn note(&mut self, region: &str, reply: &SearchAuditReply) {
-        let restore = match reply.is_restored {
-            None => Restore::Unknown,
-            Some(false) => Restore::Never,
+        let restore = match reply.is_restored() {
+            false => Restore::Never,
             // The oldest record is no guide: changes from the backup are recorded again with their
             // original time.
-            Some(true) => reply
+            true => reply
                 .running_since_ms
                 .and_then(|ms| u32::try_from(ms / 1000).ok())
                 .map_or(Restore::Undated, Restore::At),
@@ -43,12 +41,7 @@ impl Restores {
         self.0.into_iter().filter_map(move |(region, restore)| {
             let from_s = clocks.starts_s.get(&region).copied();
             let (why, until_s) = match restore {
-                Restore::Unknown => {
-                    let why = "nodes of releases before 0.2.0 do not say whether it was \
-                               restored and lacks older records";
-                    (why.to_owned(), now_s)
-                }
-                Restore::Undated => (lacks("that (feature level 6 records the time)"), now_s),
+                Restore::Undated => (lacks("that, at a time that was not recorded"), now_s),
                 Restore::At(at_s) if from_s <= Some(at_s) => (lacks(&table::date(at_s)), at_s),
                 Restore::At(_) | Restore::Never => return None,
             };

@@ -14,7 +14,7 @@ use crate::{failure::Failure, operate::target::Target};
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region accept-iam-loss --in us-east-1
 
-First repeat the revocations that the alarm names, which takes them off it. Needs feature level 8.";
+First repeat the revocations that the alarm names, which takes them off it.";
 
 /// Flags of `region accept-iam-loss`.
 #[derive(Debug, Args)]

@@ -37,7 +37,7 @@ enum BackupState {
     NotConfigured,
     /// A witness holds no keys.
     NotApplicable,
-    /// The node does not lead, or its release does not report whether backups are configured.
+    /// The node does not lead.
     Unknown,
 }
 
@@ -47,14 +47,10 @@ impl Report {
         let mut warnings = health.unchecked;
         let backup_state = BackupState::of(&view);
         warnings.extend(backup_state.warning(&view));
-        warnings.extend(match view.stopped_keys {
-            None => Some("could not check for stopped keys: upgrade the node".to_owned()),
-            Some(0) => None,
-            Some(count) => Some(format!(
-                "stopped keys ({count}): {}",
-                view.stopped_key_ids.join(", ")
-            )),
-        });
+        if view.stopped_keys > 0 {
+            let ids = view.stopped_key_ids.join(", ");
+            warnings.push(format!("stopped keys ({}): {ids}", view.stopped_keys));
+        }
         let unconfirmed = view.identity.unconfirmed.filter(|count| *count > 0);
         warnings.extend(unconfirmed.map(|count| {
             format!("unconfirmed IAM changes ({count}): a promotion could lose them until more Regions have them")

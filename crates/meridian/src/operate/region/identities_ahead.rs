@@ -58,17 +58,7 @@ pub(super) async fn find(
         for region in unchecked.iter().filter(|region| !is_lost(region)) {
             say_err!("warning: not checked whether {region} has newer IAM changes.");
         }
-        let ahead = Vec::from_iter(ahead.iter().map(|it| it.region.clone()));
-        if !ahead.is_empty() && Level::from(status.knows_level) < Level::SIGNED_IDENTITIES {
-            return Err(Failure::Description(format!(
-                "nothing was promoted: {} may have newer IAM changes, and the release of {} \
-                 can neither take them nor leave the identity key out. Promote a Region that you \
-                 trust and that has them, or pass --accept-iam-loss",
-                ahead.join(", "),
-                status.region
-            )));
-        }
-        return Ok(ahead);
+        return Ok(ahead.iter().map(|it| it.region.clone()).collect());
     }
 }
 
@@ -134,20 +124,14 @@ fn is_home(status: &NodeStatus) -> bool {
 
 fn is_ahead(other: &NodeStatus, candidate: &NodeStatus) -> bool {
     let position = |it: &NodeStatus| decode::<Position>(it.identity_position.as_ref()?).ok();
-    if let Some((other, candidate)) = position(other).zip(position(candidate)) {
-        return other > candidate;
-    }
-    // 0.3.0 reports no epoch, and a former home can have more changes than its successor.
-    candidate.identity_outdated
-        || other.identity_sequence > candidate.identity_sequence
-        || is_home(other) && other.identity_sequence != candidate.identity_sequence
+    // A position that cannot be read may be ahead.
+    position(other).is_none() || position(other) > position(candidate)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// `epoch` is `None` for a node of 0.3.0.
     fn status(region: &str, epoch: Option<u64>, sequence: u64) -> NodeStatus {
         let position = epoch.map(|counter| Position {
             epoch: Some(kms_types::Epoch {
@@ -167,15 +151,12 @@ mod tests {
 
     #[test]
     fn a_region_is_ahead_by_its_position_or_else_whenever_it_could_be() {
-        let mut candidate = status("candidate", Some(2), 10);
+        let candidate = status("candidate", Some(2), 10);
         for (region, epoch, sequence, expected) in [
             ("other", Some(2), 11, true),
             ("other", Some(3), 9, true),
             ("other", Some(1), 11, false),
-            ("other", None, 11, true),
-            ("other", None, 9, false),
-            ("home", None, 10, false),
-            ("home", None, 9, true),
+            ("other", None, 9, true),
         ] {
             let other = status(region, epoch, sequence);
             assert_eq!(
@@ -184,8 +165,6 @@ mod tests {
                 "{region} {epoch:?} {sequence}"
             );
         }
-        candidate.identity_outdated = true;
-        assert!(is_ahead(&status("other", None, 9), &candidate));
     }
 
     #[test]

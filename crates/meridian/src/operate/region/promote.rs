@@ -186,12 +186,6 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
     if let Some(status) = status.filter(|_| keys.iter().any(is_home)) {
         identities_ahead::warn_of_silent_regions(&status, lost);
     }
-    if elsewhere.is_none() && args.key.is_none() {
-        say_err!(
-            "warning: this node's release does not check for keys that have no replica here. \
-             Repeat the command with --to for each other surviving Region."
-        );
-    }
     // No failure, because a runbook promotes the surviving Regions one after another.
     for (region, count) in elsewhere.iter().flatten() {
         say_err!(
@@ -222,7 +216,7 @@ pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
 
 /// A misspelled Region has no keys, so its promotion would succeed and do nothing.
 async fn check_is_known(client: &mut AdminClient, lost: &Region) -> Result<(), Failure> {
-    // A node before 0.2.0 cannot tell, and this check must not stop a failover.
+    // This check must not stop a failover.
     let Ok(DeploymentView { directory, .. }) = DeploymentView::of(client).await else {
         return Ok(());
     };

@@ -30,7 +30,7 @@ Your own keys return with `aws kms replicate-key`.";
 pub struct ReadmitArgs {
     /// The evicted Region.
     region: Region,
-    /// Leave it evicted, and end the alarm. Needs feature level 7.
+    /// Leave it evicted, and end the alarm.
     #[arg(long)]
     keep_out: bool,
     #[command(flatten)]

@@ -135,7 +135,7 @@ impl RegionSummary {
             responding_nodes: nodes.unwrap_or_default() - verdict.unreachable.len(),
             serving_nodes: verdict.serving.len(),
             keys: best.map(|view| view.keys),
-            stopped_keys: best.and_then(|view| view.stopped_keys),
+            stopped_keys: best.map(|view| view.stopped_keys),
             // An empty node reports the first level.
             level: best
                 .filter(|view| view.directory.is_some())

@@ -43,7 +43,7 @@ impl RotationPlan {
         let oldest_in_use = names
             .iter()
             .rposition(|name| region.root_keys.contains(name))?;
-        // Nodes before 0.4.0 report no retired keys, but a key behind all those in use is one.
+        // A key behind all those in use is retired, even if the Region has not recorded that.
         let retired = file.iter().enumerate().filter(|(position, key)| {
             *position > oldest_in_use || region.retired_root_keys.contains(&key.to_string())
         });

@@ -132,8 +132,7 @@ impl Group {
         let others = nodes.iter().filter(|node| **node != self.node());
         let probes = others.map(|node| self.send_probe(*node, ProbeKind::Fitness, SURVEY_TIMEOUT));
         let mut replies = join_all(probes).await.into_iter().flatten();
-        // A release without probes responds with `None`, and is taken to serve.
-        replies.any(|reply| reply.is_none_or(|it| it.fitness.is_some_and(|it| !it.cannot_serve)))
+        replies.any(|reply| reply.fitness.is_some_and(|it| !it.cannot_serve))
     }
 
     /// Returns `true` if other nodes should get the first chance in an election.
@@ -190,7 +189,7 @@ impl Group {
             let reply = self
                 .send_probe(node, ProbeKind::Fitness, SURVEY_TIMEOUT)
                 .await;
-            Some((node, reply.ok()??.fitness?))
+            Some((node, reply.ok()?.fitness?))
         };
         let followers = join_all(self.other_voters().into_iter().map(ask));
         let (followers, Some(own)) = tokio::join!(followers, self.measure_fitness()) else {

@@ -8,14 +8,13 @@ use super::{Group, admission::Refusal, rules};
 use crate::entropy::OsEntropy;
 use futures::future::join_all;
 use kms_raft::{NodeHistory, Peer};
-use kms_state::{Command, History, HistoryOrigin, Level, Origin, Proposal};
+use kms_state::{Command, History, HistoryOrigin, Origin, Proposal};
 use kms_transport::{CallError, Participation, region_messages::HistoryReply};
 use kms_types::{Entropy, HistoryId, Incarnation, NodeId, ProposalId, Region};
 use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 use tokio::time::sleep;
@@ -34,20 +33,13 @@ pub(super) type ForeignNodes = BTreeMap<NodeId, Option<Participation>>;
 #[derive(Debug, Default)]
 pub(super) struct HistoryWatch {
     foreign: Mutex<BTreeSet<NodeId>>,
-    called_by_leader: AtomicBool,
     callers: Mutex<BTreeMap<NodeId, String>>,
 }
 
 impl HistoryWatch {
     /// The nodes that announced themselves before this one was admitted, with their addresses.
-    /// Releases before 0.2.0 send an empty one.
     pub(super) fn callers(&self) -> MutexGuard<'_, BTreeMap<NodeId, String>> {
         self.callers.lock()
-    }
-
-    /// Returns `true` once a Raft call has reached this node while it was empty and not admitted.
-    pub(super) fn was_called_by_leader(&self) -> bool {
-        self.called_by_leader.load(Ordering::Relaxed)
     }
 }
 
@@ -104,8 +96,6 @@ impl Group {
             return Ok(());
         }
         if !positions.is_admitted() {
-            let called = &self.history_watch.called_by_leader;
-            called.store(true, Ordering::Relaxed);
             return Err("this node is not admitted to its Region".to_owned());
         }
         let NodeHistory::Known(history) = caller else {

@@ -6,7 +6,6 @@
 
 use super::{Group, GroupParts, ReadError, View, rules};
 use kms_raft::{Grantor, Leases};
-use kms_state::Level;
 use kms_transport::{ReadIndexAnswer, ReadIndexQuestion};
 use kms_types::NodeId;
 use std::time::Duration;

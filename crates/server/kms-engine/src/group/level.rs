@@ -36,12 +36,9 @@ pub struct BelowFloor {
 
 /// Raises the level whenever [`plan`] allows it. Runs until it is dropped.
 pub async fn run_level_raises(group: Group) {
-    let knows = group.core.release.knows;
     group.until_admitted().await;
     loop {
-        // An empty state reports the first level too, but its founding entry chooses the level.
-        let is_behind = |state: &State| state.is_bootstrapped() && state.level() < knows;
-        group.until_state(is_behind).await;
+        group.until_state(|state| group.awaits_raise(state)).await;
         let is_below_floor = group.check_floor().is_err();
         let planned = group.raise_if_due(is_below_floor).await;
         let obstacle = planned.err();
@@ -121,7 +118,7 @@ impl Group {
 
     /// Returns what the next raise waited for when this node last asked the members.
     pub fn level_obstacle(&self) -> Option<LevelObstacle> {
-        let is_behind = self.applied().state.level() < self.core.release.knows;
+        let is_behind = self.awaits_raise(&self.applied().state);
         self.level_obstacle.lock().clone().filter(|_| is_behind)
     }
 
@@ -144,6 +141,12 @@ impl Group {
             self.core.levels,
             now,
         )
+    }
+
+    fn awaits_raise(&self, state: &State) -> bool {
+        // An empty state reports the first level too, but its founding entry chooses the level.
+        state.is_bootstrapped()
+            && state.level() < self.core.release.knows.max(self.core.levels.floor)
     }
 
     async fn raise_if_due(&self, is_below_floor: bool) -> Result<(), LevelObstacle> {

@@ -180,7 +180,7 @@ impl Group {
     async fn check_history(&self, node: NodeId, peer: &Peer) -> Result<(), ChangeError> {
         let answer = self.core.client.history(node, peer, HISTORY_TIMEOUT).await;
         let is_foreign = match &answer {
-            Ok(history) => *history == Some(NodeHistory::Unidentified),
+            Ok(history) => *history == NodeHistory::Unidentified,
             Err(CallError::Refused(why)) => {
                 return Err(refused(format!(
                     "node {node} refuses this Region's leader: {why}. Stop it, move its data \

@@ -72,7 +72,7 @@ impl Group {
         match peer.key {
             Some(key) => Some(key),
             None if node == self.core.node => Some(self.core.key),
-            None => self.core.client.key(node, &peer, KEY_TIMEOUT).await.ok()?,
+            None => self.core.client.key(node, &peer, KEY_TIMEOUT).await.ok(),
         }
     }
 
@@ -94,13 +94,13 @@ impl Group {
         }
         let asked = missing.iter().map(async |(id, peer)| {
             let answer = self.core.client.key(**id, peer, KEY_TIMEOUT).await;
-            (**id, answer.ok().flatten())
+            (**id, answer.ok())
         });
         let mut keys: BTreeMap<NodeId, KeyPin> = BTreeMap::from([(self.core.node, self.core.key)]);
         for (id, key) in join_all(asked).await {
             match key {
                 Some(key) => drop(keys.insert(id, key)),
-                // All or none: a release that pins no keys cannot read a list that has some.
+                // All or none, so that the list either is enforced or is not.
                 None => return Ok(Pinned::Silent(id)),
             }
         }
@@ -134,8 +134,7 @@ impl Group {
         }
         loop {
             let why = match self.core.client.key(node, peer, KEY_TIMEOUT).await {
-                Ok(Some(key)) => return Ok(Some(key)),
-                Ok(None) => "it runs a release that does not report its key".to_owned(),
+                Ok(key) => return Ok(Some(key)),
                 Err(error) => error.to_string(),
             };
             if Instant::now() >= deadline {

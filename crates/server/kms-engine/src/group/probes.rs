@@ -192,7 +192,7 @@ impl Group {
         to: NodeId,
         kind: ProbeKind,
         limit: Duration,
-    ) -> Result<Option<ProbeReply>, String> {
+    ) -> Result<ProbeReply, String> {
         let peer = self
             .core
             .peer(to)
@@ -239,15 +239,7 @@ impl Group {
                     reply = self.send_probe(leader, kind, limit) => reply?,
                     () = self.core.until_leader_is_not(leader) => return Err("the leader has changed".into()),
                 };
-                match reply {
-                    Some(reply) => reply.index,
-                    None => {
-                        self.read_view()
-                            .await
-                            .map_err(|error| error.to_string())?
-                            .index
-                    }
-                }
+                reply.index
             }
         };
         let applied = self.applied_within(index, limit).await;

@@ -4,7 +4,7 @@ use kms_admin::{AdminError, admin_messages as pb};
 use kms_engine::group::READ_DEADLINE;
 use kms_failover::risk::secrets::StolenFile;
 use kms_region::{Order, OrderError, deployment_orders};
-use kms_state::{Command, DeploymentFact, Level, SignedOrder, State, encode};
+use kms_state::{Command, DeploymentFact, SignedOrder, State, encode};
 use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
 

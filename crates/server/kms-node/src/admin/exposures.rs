@@ -5,7 +5,7 @@ use kms_failover::risk::{
     exposure::{Exposure, exposures},
     secrets::{SecretEntry, SecretKind, is_named},
 };
-use kms_state::{Level, Notice, State};
+use kms_state::{Notice, State};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -57,7 +57,6 @@ impl Admin {
                 .filter(|name| names.contains(name))
                 .cloned()
                 .collect(),
-            names: names.into_iter().cloned().collect(),
             secrets: secrets.collect(),
             thefts: state.thefts().map(|(id, _)| id.0.into()).collect(),
             time_ms: state.latest_time().as_millis(),

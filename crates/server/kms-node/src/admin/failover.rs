@@ -3,7 +3,7 @@
 use kms_admin::{AdminError, admin_messages as pb};
 use kms_engine::region_driver::PeerStatus;
 use kms_failover::risk::facts::{KEYS_PER_PAGE, RegionFacts};
-use kms_state::{Command, Level, Notice, State, encode};
+use kms_state::{Command, Notice, State, encode};
 use kms_types::Region;
 use std::time::Duration;
 

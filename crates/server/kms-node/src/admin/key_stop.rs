@@ -92,8 +92,8 @@ fn command_name(signed: &SignedOrder) -> &'static str {
 fn admin_error(error: StopOrderError) -> AdminError {
     use StopOrderError as E;
     match error {
-        E::Read(_) | E::Propose(_) => AdminError::Unavailable(error.to_string()),
-        E::Level(_) | E::Order(_) | E::Refused(_) => AdminError::Refused(error.to_string()),
+        E::Read(_) | E::Propose(_) | E::BelowFloor(_) => AdminError::Unavailable(error.to_string()),
+        E::Order(_) | E::Refused(_) => AdminError::Refused(error.to_string()),
         E::TooMany => AdminError::Invalid(error.to_string()),
     }
 }

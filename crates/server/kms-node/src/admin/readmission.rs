@@ -2,7 +2,7 @@
 
 use kms_admin::{AdminError, admin_messages as pb, readmission};
 use kms_region::OrderError;
-use kms_state::{Command, Level, SignedOrder, encode};
+use kms_state::{Command, SignedOrder, encode};
 use serde_json::json;
 
 use super::{Admin, Reply, audited::Answer, deployment::refused};

@@ -76,8 +76,6 @@ impl Admin {
             identity_lost_changes: state.describe_undone_identities(),
             identity_unconfirmed: state.unconfirmed_identity_changes(),
             identity_position: Some(kms_state::encode(state.identity().position())),
-            identity_outdated: state.identity().position().epoch.as_ref()
-                < state.identity_record().map(|record| &record.version.epoch),
             identity_ready: state
                 .identity_key()
                 .is_some_and(|key| key.state(&self.config.region) == KeyState::Enabled),

@@ -2,7 +2,7 @@
 
 use kms_audit::AuditError;
 use kms_engine::{decide::ChangeRecorder, group::ProposeError};
-use kms_state::{AuditDraft, AuditEventId, Command, Level, Outcome, Proposal};
+use kms_state::{AuditDraft, AuditEventId, Command, Outcome, Proposal};
 use std::{error::Error, sync::Arc};
 
 use crate::{

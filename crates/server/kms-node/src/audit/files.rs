@@ -9,7 +9,6 @@ use kms_audit::{
 use kms_engine::{entropy::OsEntropy, group::Group, rounds::next_round};
 use kms_os::file::has_same_bytes;
 use kms_raft::{NodeIncarnation, blocking};
-use kms_state::Level;
 use kms_types::{Entropy, NodeId, Region, Timestamp};
 use serde_json::json;
 use std::{

@@ -10,11 +10,8 @@
 use kms_backup::{About, BackupError, BackupId};
 use kms_crypto::{Hashing, KeyPin};
 use kms_pki::{TlsIdentity, TlsPeer, signature::CertifiedSignature};
-use kms_state::{Level, State, decode, encode};
-use std::{
-    io::{self, Read, Write},
-    sync::Arc,
-};
+use kms_state::{decode, encode};
+use std::io::{self, Read, Write};
 
 const CONTEXT: &[u8] = b"meridian/v1/backup-signature\0";
 

@@ -2,7 +2,7 @@
 //! of those that are ignored. `kms-ops/src/iam/configured_secrets.rs` decides.
 
 use kms_ops::iam::{self, ConfiguredSecret, FileSync, SecretStanding};
-use kms_state::{Level, Outcome, State};
+use kms_state::{Outcome, State};
 use std::{collections::BTreeSet, time::Duration};
 
 use super::access_keys::AccessKeys;

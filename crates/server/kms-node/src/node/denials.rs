@@ -4,7 +4,7 @@
 //! the node.
 
 use kms_region::stop::MAX_STOP_ORDERS;
-use kms_state::{DeploymentFact, Level, Restriction, RestrictionStage, State, decode, encode};
+use kms_state::{DeploymentFact, Restriction, RestrictionStage, State, decode, encode};
 use kms_transport::region_messages::HistoryReply;
 use kms_types::{Epoch, Incarnation, KeyId, Region};
 use serde::{Deserialize, Serialize};

@@ -9,7 +9,7 @@ use futures::{StreamExt, future::join_all};
 use kms_engine::{entropy::OsEntropy, group::Group, region_driver::RegionHandle};
 use kms_pki::TlsPeer;
 use kms_raft::{NodeHistory, blocking};
-use kms_state::{Level, State};
+use kms_state::State;
 use kms_transport::{
     RegionHandler, RegionRefusal, TonicRegionLink, async_trait,
     region_messages::{HistoryReply, RememberReply, RememberRequest},

@@ -4,7 +4,7 @@
 use kms_admin::OperatorOrders;
 use kms_engine::group::{Group, ProposeError};
 use kms_region::deployment_orders;
-use kms_state::{Command, Level, OperatorKey, SignedOrder, State};
+use kms_state::{Command, OperatorKey, SignedOrder, State};
 use kms_types::Timestamp;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

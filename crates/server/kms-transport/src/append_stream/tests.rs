@@ -21,8 +21,8 @@ use crate::{
 /// Answers with the first entry that it was sent.
 #[derive(Default)]
 struct Echo {
-    /// After so many replies a stream ends; none: it knows no streams.
-    replies: Option<usize>,
+    /// After so many replies a stream ends.
+    replies: usize,
     opened: AtomicUsize,
 }
 
@@ -47,18 +47,8 @@ impl Raft for Echo {
         call: Request<Streaming<AppendEntriesRequest>>,
     ) -> Answer<Self::AppendStreamStream> {
         self.opened.fetch_add(1, Ordering::Relaxed);
-        let Some(most) = self.replies else {
-            return unknown();
-        };
         let replies = call.into_inner().map(|request| request.map(echo));
-        Ok(Response::new(replies.take(most).boxed()))
-    }
-
-    async fn append_entries(
-        &self,
-        call: Request<AppendEntriesRequest>,
-    ) -> Answer<AppendEntriesReply> {
-        Ok(Response::new(echo(call.into_inner())))
+        Ok(Response::new(replies.take(self.replies).boxed()))
     }
 
     async fn vote(&self, _: Request<pb::VoteRequest>) -> Answer<pb::VoteReply> {
@@ -88,7 +78,7 @@ impl Raft for Echo {
     }
 }
 
-async fn serve(replies: Option<usize>) -> (Arc<Echo>, impl AsyncFnMut(u8)) {
+async fn serve(replies: usize) -> (Arc<Echo>, impl AsyncFnMut(u8)) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let peer = Arc::new(Echo {
@@ -112,7 +102,7 @@ async fn serve(replies: Option<usize>) -> (Arc<Echo>, impl AsyncFnMut(u8)) {
 
 #[tokio::test]
 async fn b1_the_reply_to_a_call_that_was_given_up_answers_no_other() {
-    let (_, mut ask) = serve(Some(100)).await;
+    let (_, mut ask) = serve(100).await;
     ask(1).await;
     // On this one thread the request is queued, and nobody can have answered yet.
     assert!(futures::FutureExt::now_or_never(ask(2)).is_none());
@@ -120,8 +110,8 @@ async fn b1_the_reply_to_a_call_that_was_given_up_answers_no_other() {
 }
 
 #[tokio::test]
-async fn a_stream_is_opened_again_when_it_has_ended_and_not_for_an_old_release() {
-    for (replies, opened) in [(Some(100), 1), (Some(2), 3), (None, 1)] {
+async fn a_stream_is_opened_again_when_it_has_ended() {
+    for (replies, opened) in [(100, 1), (2, 3)] {
         let (peer, mut ask) = serve(replies).await;
         for number in 0..6 {
             ask(number).await;

@@ -5,17 +5,16 @@ use crate::{admin_messages as pb, operator::view};
 
 const NODES: [u64; 3] = [1, 2, 3];
 
-/// Four bits for each node. Node 1 led before any node was cut off.
+/// Three bits for each node. Node 1 led before any node was cut off.
 struct World(u32);
 
 impl World {
     const CUT_OFF: u64 = 0;
     const BAD_DISK: u64 = 1;
     const SILENT: u64 = 2;
-    const OLD_RELEASE: u64 = 3;
 
     fn has(&self, node: u64, fault: u64) -> bool {
-        self.0 >> ((node - 1) * 4 + fault) & 1 == 1
+        self.0 >> ((node - 1) * 3 + fault) & 1 == 1
     }
 
     fn leader(&self) -> Option<u64> {
@@ -49,7 +48,7 @@ impl World {
                 pb::Role::Follower
             }
             .into(),
-            ready: (!self.has(node, Self::OLD_RELEASE)).then(|| self.serves(node)),
+            ready: Some(self.serves(node)),
             members: NODES.map(member).into(),
             ..Default::default()
         })
@@ -69,21 +68,21 @@ impl World {
 #[test]
 fn no_verdict_contradicts_what_the_nodes_do() {
     let mut verdicts = BTreeSet::new();
-    for world in (0..1 << 12).map(World) {
+    for world in (0..1 << 9).map(World) {
         let health = world.observe().judge("");
         let serving = NODES.into_iter().filter(|node| world.serves(*node)).count();
         let any = |fault| NODES.into_iter().any(|node| world.has(node, fault));
         let is_true = match health.availability {
             Availability::Healthy => world.0 == 0,
-            Availability::Unknown => any(World::SILENT) || any(World::OLD_RELEASE),
-            Availability::Degraded => world.0 != 0 && (serving > 0 || any(World::OLD_RELEASE)),
+            Availability::Unknown => any(World::SILENT),
+            Availability::Degraded => world.0 != 0 && serving > 0,
             Availability::Down => serving == 0,
         };
-        assert!(is_true, "{:012b}: {health:?}", world.0);
+        assert!(is_true, "{:09b}: {health:?}", world.0);
         let leader = world
             .leader()
             .filter(|node| !world.has(*node, World::SILENT));
-        assert_eq!(health.leader, leader, "{:012b}", world.0);
+        assert_eq!(health.leader, leader, "{:09b}", world.0);
         verdicts.insert(health.availability);
     }
     assert_eq!(verdicts.len(), 4);

@@ -57,10 +57,7 @@ impl StopReport {
                 key: self.key.to_string(),
             };
             let reply = match tokio::time::timeout(timeout, client.key_last_use(request)).await {
-                Ok(Ok(reply)) => pb::KeyLastUseReply {
-                    is_complete: reply.is_complete && reply.considers_restore,
-                    ..reply
-                },
+                Ok(Ok(reply)) => reply,
                 Ok(Err(_)) | Err(_) => pb::KeyLastUseReply::default(),
             };
             (confirmed.status.region.clone(), reply)

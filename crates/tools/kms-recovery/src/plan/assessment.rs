@@ -3,7 +3,7 @@
 mod other_histories;
 
 use kms_region::OrderAuthority;
-use kms_state::{Level, Lifecycle, State};
+use kms_state::{Lifecycle, State};
 use kms_types::{KeyId, Region};
 use std::collections::BTreeSet;
 

@@ -111,6 +111,7 @@ pub(super) fn omitted(config: &NodeConfig) -> Vec<String> {
         xks_endpoints,
         xks_proxy,
         local,
+        raise_level_after,
     } = config;
     let (has_client_ca, is_plain) = match api_tls {
         Some(api_tls::TlsFiles {
@@ -155,6 +156,7 @@ pub(super) fn omitted(config: &NodeConfig) -> Vec<String> {
         ("backup_recipients", backup_recipients.len() > 1),
         ("hsm_cluster", !hsm_clusters.is_empty()),
         ("listen", !listens_as_written),
+        ("raise_level_after", raise_level_after.is_some()),
         ("local", local.is_some()),
         ("oidc_issuer", !oidc_issuers.is_empty()),
         ("root_key.token", root_key.iter().any(has_tokens)),

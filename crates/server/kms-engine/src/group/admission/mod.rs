@@ -278,8 +278,7 @@ impl Admission {
 
     async fn round(&self) -> Verdict {
         let verdict = self.ask_nodes(self.others()).await;
-        let mut callers = self.group.history_watch.callers().clone();
-        callers.retain(|_, address| !address.is_empty());
+        let callers = self.group.history_watch.callers().clone();
         let is_undecided = matches!(
             verdict,
             Verdict::AllEmpty
@@ -316,12 +315,8 @@ impl Admission {
         if core.positions.history_mark().divergence().is_some() {
             return Verdict::Refused(Refusal::Diverged);
         }
-        // An empty node that lists no others either founds a Region or is added to one. It
-        // cannot ask the nodes of an earlier release, which do not send their addresses.
-        let watch = &self.group.history_watch;
-        let has_region = position.last.is_some()
-            || watch.was_called_by_leader() && watch.callers().values().any(String::is_empty);
-        if has_region && rules::may_start_unasked(&others) {
+        // An empty node that lists no others either founds a Region or is added to one.
+        if position.last.is_some() && rules::may_start_unasked(&others) {
             return Verdict::Admitted(NodeIncarnation::default());
         }
         let asked = others.iter().map(async |(node, peer)| {

@@ -6,7 +6,7 @@
 
 use kms_engine::decide::Decider;
 use kms_ops::{Request, Response};
-use kms_state::{Level, State};
+use kms_state::State;
 use kms_types::{KeyId, KeyRef};
 use std::time::Duration;
 

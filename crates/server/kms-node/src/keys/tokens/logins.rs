@@ -4,7 +4,7 @@
 use kms_crypto::{PassphraseCost, SealingKey, sha256};
 use kms_engine::group::Group;
 use kms_pkcs11::{Token, TokenError};
-use kms_state::{Command, KeyStoreChange, Level, Outcome, PinId, Proposal};
+use kms_state::{Command, KeyStoreChange, Outcome, PinId, Proposal};
 use std::{fs::File, io, path::PathBuf, time::Duration};
 use tokio::time::{Instant, sleep};
 use zeroize::Zeroizing;

@@ -2,7 +2,7 @@
 
 use kms_crypto::sigv4::SigningSecret;
 use kms_node::backup::restore::Recovered;
-use kms_state::{Level, Lifecycle, State};
+use kms_state::{Lifecycle, State};
 use kms_types::{KeyId, KeyOrigin};
 use std::collections::BTreeMap;
 
