@@ -3,55 +3,24 @@
 Power cuts are in test_power_cuts.py.
 """
 
-import configparser
 import shutil
 import time
 
 import pytest
 
-from harness import audited_changes, clients, settings
+from harness import audited_changes, settings
 from harness.audited_changes import IMPATIENT_S, Changes, connect_to
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 from harness.load import Load
-from harness.machines import Machines
 
 REGION = settings.REGIONS[0]
 NODES = (1, 2, 3)
-NODE = f"{REGION}-node-1"
 
 
 @pytest.fixture
 def region(binary, tmp_path):
     yield from serve(Cluster(tmp_path / "data", (REGION,), nodes=3), settle=False)
-
-
-@pytest.fixture
-def level_four(binary, tmp_path):
-    """One node whose log entries cannot carry audit records yet."""
-    machines = Machines(tmp_path / "deployment", "--region", f"{REGION}=127.0.93.1")
-    machines.configure(NODE, "[local]\nknows_level = 4")
-    try:
-        machines.start(NODE)
-        machines.wait_ready()
-        wait_until(lambda: machines.knows_root(NODE), "the root credential is known")
-        yield machines
-    finally:
-        machines.end()
-
-
-def test_a_client_that_disconnects_leaves_a_record_before_the_level_is_raised(level_four):
-    operator = level_four.output / "operator"
-    profiles = configparser.ConfigParser()
-    profiles.read(operator / "credentials")
-    options = {**profiles["default"], "verify": str(operator / "api-ca.pem")}
-
-    def connect(service, config):
-        return clients.client(service, f"https://{level_four.hosts[NODE]}:8101", REGION, options, config)
-
-    with Load(Changes([connect], IMPATIENT_S), workers=6, tolerate=True) as load:
-        wait_until(lambda: load.failed >= settings.rounds("disconnects", short=60, full=1000), "clients time out", 240)
-    assert audited_changes.check(level_four.output, connect)
 
 
 def kill_under_load(region, load, victims):

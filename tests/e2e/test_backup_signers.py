@@ -1,8 +1,8 @@
 """`backup verify` and the rehearsal pass for genuine signers, and fail for those that the kit cannot vouch for."""
 
-import re
 import shutil
 
+from compat.stored import fixture
 from harness.production import EAST, Production, until
 
 
@@ -53,13 +53,10 @@ def test_an_unknown_authority_fails_both_checks_unless_it_is_accepted(binary, tm
 
 
 def test_an_unsigned_backup_of_another_deployment_fails_with_the_kit(binary, tmp_path):
-    for name in ("own", "other"):
-        (tmp_path / name).mkdir()
-    own, other = (Production(tmp_path / name, {EAST: 1}, scheduled_backups=False) for name in ("own", "other"))
-    [node] = other.nodes
-    recipient, setting = own.operator / "backup.key.pub", re.compile(r"(?m)^backup_recipients = .*")
-    config = setting.sub(setting.search(own.nodes[0].config.read_text())[0], node.config.read_text())
-    node.config.write_text(f"{config}\n[local]\nknows_level = 6\n")
-    with other:
-        other.run("backup", "create", "--output", own.backups, "--recipient", recipient)
-    assert "the backup is of deployment" in own.fails(*checks(own)[0])
+    with fixture.unpack("33660dee", "production", tmp_path) as stored:
+        (tmp_path / "own").mkdir()
+        own, kit = Production(tmp_path / "own", {EAST: 1}, scheduled_backups=False), tmp_path / "own.kit"
+        # The kit opens the backup, but is that of another deployment.
+        shutil.copy(stored.directory / "authority" / "backup.key", own.authority)
+        own.run("kit", "create", "--from", own.output, "--output", kit)
+        assert "the backup is of deployment" in own.fails("backup", "verify", stored.directory / "backups", "--kit", kit)

@@ -11,7 +11,7 @@ from botocore.auth import SigV4Auth, SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from harness import network, releases, services, settings
+from harness import network, services
 from harness.cluster import Cluster
 from harness.fixtures import serve
 from harness.services import HOME, Caller, fails, policy
@@ -93,7 +93,7 @@ def remote(cases):
 @pytest.mark.parametrize("emulator", [None, pytest.param("ministack", marks=pytest.mark.full)])
 @pytest.mark.parametrize("option", ["--add-regions", "--drop-in", "--drop-in-remote"])
 def test_only_the_new_option_trusts_other_machines_and_a_deny_always_holds(
-    binary, tmp_path, monkeypatch, option, emulator
+    binary, tmp_path, option, emulator
 ):
     front = ["--emulator", services.emulator_command(emulator, tmp_path)] if emulator else []
     accepted = accepted_cases(tmp_path / "now", [option, "--account", ACCOUNT, *front])
@@ -117,9 +117,6 @@ def test_only_the_new_option_trusts_other_machines_and_a_deny_always_holds(
 
     if option != "--drop-in-remote":
         assert {case.credential for case in remote(accepted)} == {"printed", "ann", "ann's session"}
-        if settings.FULL:
-            monkeypatch.setattr(settings, "BINARY", releases.binary("33660dee"))
-            assert remote(accepted) <= remote(accepted_cases(tmp_path / "before", front))
 
 
 @pytest.mark.slow

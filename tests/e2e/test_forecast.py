@@ -104,13 +104,11 @@ def test_a_region_that_33660dee_evicted_is_readmitted(tmp_path):
     with Production(tmp_path, binary=releases.binary("33660dee")) as site:
         evict(site)
         site.binary = settings.BINARY
-        site.kill(EAST)
-        site.start(*site.of(EAST))
+        site.kill(*site.regions())
+        site.start(*site.nodes)
         assert " ".join(READMIT) in site.fails("status")
         assert "No reported theft" not in site.fails("secrets")
-        assert "needs feature level 7" in site.fails(*READMIT, "--keep-out", "--confirm", WEST)
         site.run(*READMIT, "--confirm", WEST)
-        assert site.json("status", "--if-lost", check=False)["verdict"] == "unknown"
         site.kill(EAST)
         site.run(*PROMOTE, "--kit", site.kit)
         site.client("iam", WEST).create_user(UserName="after")

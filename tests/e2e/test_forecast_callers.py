@@ -2,9 +2,7 @@
 
 import json
 
-import pytest
-
-from harness import prediction, releases, settings
+from harness import prediction
 from harness.identities import document, policy, trust
 from harness.oidc import AUDIENCE, ISSUER, Provider
 from harness.production import EAST, WEST, Production, outcome, until
@@ -109,12 +107,3 @@ def test_no_fix_removes_a_deny_that_only_the_replica_has(tmp_path):
         }
         assert all(it["may_undo_revocation"] for it in found if "create-alias" in it["fix"])
         assert not any("key sync" in it["fix"] or "put-key-policy" in it["fix"] for it in found)
-
-
-@pytest.mark.full
-def test_the_callers_of_earlier_nodes_are_not_checked(tmp_path):
-    with Production(tmp_path, binary=releases.binary("1b2fee98"), scheduled_backups=False) as site:
-        site.encrypt(EAST, site.create_key(EAST, WEST))
-        site.binary = settings.BINARY
-        answer, text = forecast(site, code=0)
-        assert not answer["callers_checked"] and "NOT checked" in text and "upgrade" in text

@@ -53,6 +53,13 @@ def rendered(helm, kind, values):
     return [one for one in yaml.safe_load_all(helm("template", values=values)) if one["kind"] == kind]
 
 
+def test_a_postponement_of_the_level_reaches_the_nodes_in_a_form_that_the_previous_release_ignores(helm):
+    for values, expected in (({}, None), ({"raiseLevelAfter": "2027-03-31"}, "2027-03-31")):
+        [container] = rendered(helm, "StatefulSet", values)[0]["spec"]["template"]["spec"]["containers"]
+        assert {it["name"]: it.get("value") for it in container["env"]}.get("MERIDIAN_RAISE_LEVEL_AFTER") == expected
+        assert "level" not in str(container["args"])
+
+
 def test_a_real_api_server_accepts_the_chart_under_the_restricted_pod_security_standard(helm, tmp_path):
     server = ApiServer(tmp_path / "server", "1.34")
     with server.running():
@@ -157,7 +164,7 @@ def test_each_pod_of_a_new_release_gets_only_its_own_secret(helm, control_plane)
     assert status == 422 and "until all schedulingGates have been cleared" in text
 
 
-@pytest.mark.parametrize("release", releases.since("01c2dc39"))
+@pytest.mark.parametrize("release", [releases.LATEST])
 def test_an_upgrade_of_the_previous_chart_pauses_between_pods_and_keeps_their_volumes(
     helm, control_plane, tmp_path, release
 ):

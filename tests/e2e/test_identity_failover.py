@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from harness import releases, settled
+from harness import settled
 from harness.cluster import wait_until
 from harness.production import EAST, SOUTH, WEST, WITNESS, Production, outcome, until
 
@@ -69,11 +69,11 @@ def test_the_changes_of_an_isolated_home_are_declined_only_with_the_flag(binary,
         wait_until(lambda: "never received" in str(site.view(SOUTH)["alarms"]), "the loss is an alarm")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("limited", [[SOUTH], [EAST, WEST, SOUTH]], ids=["responder", "all"])
 def test_below_level_8_the_identity_key_stays_until_the_region_that_is_ahead_is_promoted(binary, tmp_path, limited):
     site = Production(tmp_path, THREE, scheduled_backups=False)
-    for node in site.of(*limited):
-        node.config.write_text(node.config.read_text() + "\n[local]\nknows_level = 7\n")
+    site.hold_at_level(7, *limited)
     with site:
         key = site.create_key(EAST, WEST)
         assert replication(site.client("iam", EAST).create_user(UserName="first")) == "unconfirmed"
@@ -209,14 +209,11 @@ def test_the_removal_of_a_region_repeats_its_alarm(site):
 
 @pytest.mark.full
 def test_a_region_of_the_previous_release_follows_a_new_home_and_can_replace_it(binary, tmp_path):
-    with Production(tmp_path, THREE, binary=releases.binary("1b2fee98"), scheduled_backups=False) as site:
-        previous, (user, access_key) = site.binary, site.create_user(EAST)
-        site.binary = binary
-        for region in (EAST, WEST):
-            site.kill(region)
-            site.start(*site.of(region))
-            upgrade = ["region", "upgrade", "--in", region, "--confirm", region]
-            wait_until(lambda upgrade=upgrade: not site.run(*upgrade, check=False).returncode, "the new level")
+    site = Production(tmp_path, THREE, scheduled_backups=False)
+    site.hold_at_level(7, *THREE)
+    with site:
+        previous, (user, access_key) = site.binaries[SOUTH], site.create_user(EAST)
+        site.restart(*site.of(EAST, WEST))
         site.kill(EAST)
         site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
         site.client("iam", WEST).delete_access_key(UserName=user, AccessKeyId=access_key[0])

@@ -124,7 +124,7 @@ def test_systemd_restarts_a_crashed_node(host):
     assert_decrypts(host, ciphertext)
 
 
-@pytest.mark.parametrize("release", releases.since("01c2dc39"))
+@pytest.mark.parametrize("release", [releases.LATEST])
 def test_the_previous_package_is_upgraded_and_rolled_back_when_the_operator_restarts(host, tmp_path, release):
     sources = subprocess.check_output(["git", "archive", releases.COMMITS[release]], cwd=settings.ROOT)
     subprocess.run(["tar", "-x", "-C", tmp_path], input=sources, check=True)

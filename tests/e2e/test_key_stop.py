@@ -18,7 +18,7 @@ from harness.fixtures import serve
 from harness.guest import Guest
 from harness.judging import require, until_judged
 from harness.key_stop import SERVED, admin_addresses, confirmed, key_command, operator_folder, try_key
-from harness.machines import Machines
+from harness.production import Production
 
 HOME, FAR = settings.REGIONS[:2]
 DISABLED, UNAVAILABLE = "DisabledException", "KeyUnavailableException"
@@ -246,31 +246,17 @@ def test_a_new_region_gets_the_stop(own_regions: Cluster) -> None:
     wait_response(own_regions, "sa-east-1", key, SERVED)
 
 
-@pytest.mark.slow
+@pytest.mark.full
 def test_a_region_at_an_earlier_level_stops_once_it_is_upgraded(binary: pathlib.Path, tmp_path: pathlib.Path) -> None:
-    machines = Machines(tmp_path / "deployment", "--region", f"{HOME}=127.0.143.1", "--region", f"{FAR}=127.0.143.2")
-    new, old = f"{HOME}-node-1", f"{FAR}-node-1"
-    machines.configure(old, "[local]\nknows_level = 4")
-    try:
-        machines.start(new)
-        machines.start(old)
-        machines.wait_ready()
-        wait_until(lambda: machines.knows_root(old), "the root credential is replicated")
-        key = machines.kms(old).create_key()["KeyMetadata"]["KeyId"]
-        result = machines.operator("key", "bound", key, "10s", check=False)
-        assert result.returncode == 1 and "needs every Region" in result.stderr
-        result = machines.operator("key", "stop", key, check=False)
-        assert result.returncode == 1 and "feature level 4" in result.stdout
-        assert try_key(machines.kms(old), key) == SERVED
-        machines.stop(old)
-        path = machines.configuration(old)
-        path.write_text(path.read_text().replace("knows_level = 4", ""))
-        machines.start(old)
-        machines.wait_ready()
-        machines.operator("region", "upgrade", "--in", FAR, "--confirm", FAR)
-        wait_until(lambda: try_key(machines.kms(old), key) == DISABLED, "the stop arrives")
-    finally:
-        machines.end()
+    site = Production(tmp_path, {HOME: 1, FAR: 1}, scheduled_backups=False)
+    site.hold_at_level(4, FAR)
+    with site:
+        key = site.create_key(FAR)
+        assert "needs every Region" in site.fails("key", "bound", key, "10s")
+        assert "feature level 4" in site.fails("key", "stop", key)
+        assert try_key(site.kms(FAR), key) == SERVED
+        site.restart(*site.of(FAR))
+        wait_until(lambda: try_key(site.kms(FAR), key) == DISABLED, "the stop arrives")
 
 
 @pytest.mark.slow

@@ -200,7 +200,7 @@ def test_a_production_region_is_whole_with_its_old_configuration(production, tmp
         production.compare(region, without=SESSIONS)
         production.compare_audit(region)
         rotate(region, production.keys["unreplicated"], HOME)
-        assert region.operator("region", "upgrade", "--in", HOME, "--confirm", HOME)["level"] >= 4
+        assert region.operator("region", "upgrade", "--in", HOME)["level"] >= 8
     with region:
         production.compare(region, without={*SESSIONS, fixture.USAGE, "unreplicated"})
 

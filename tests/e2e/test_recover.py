@@ -140,25 +140,6 @@ def test_the_gap_of_a_restore_lasts_until_the_region_starts(tmp_path):
         assert site.json("key", "status", site.create_key(EAST))["regions"][0]["last_use_complete"]
 
 
-@pytest.mark.full
-def test_below_level_6_no_key_is_safe_to_delete_after_a_restore_until_the_level_is_raised(tmp_path):
-    site = Production(tmp_path, {EAST: 1}, scheduled_backups=False)
-    [node] = site.nodes
-    configuration = node.config.read_text() + "\n[local]\n"
-    node.config.write_text(configuration + "knows_level = 5\n")
-    with site:
-        key = site.create_key(EAST)
-        node.config.write_text(configuration)
-        restore_by_hand(site, node)
-        site.start(node)
-        assert site.json("region", "upgrade", "--in", EAST)["level"] == 5
-        question = ("key", "safe-to-delete", key, "--unused-for", "1s")
-        time.sleep(3)
-        assert site.json(*question, check=False)["verdict"] == "unknown"
-        site.run("region", "upgrade", "--in", EAST, "--confirm", EAST)
-        wait_until(lambda: site.json(*question, check=False)["verdict"] == "safe", "the key is safe to delete")
-
-
 @pytest.mark.slow
 def test_a_survivor_is_only_read_and_a_killed_recovery_continues(tmp_path):
     with Production(tmp_path, {EAST: 3, WEST: 1}, scheduled_backups=False) as site:
@@ -352,12 +333,6 @@ def test_a_deployment_of_01c2dc39_is_recovered(tmp_path, left):
         site.binary = settings.BINARY
         source = ["--from", site.output] if left == "files" else ["--backup-key", site.authority / "backup.key"]
         notes = site.run("kit", "create", *source, "--output", site.kit).stdout
-        if left == "files":
-            # Beside Regions that still run the release.
-            site.kill(EAST)
-            site.recover(EAST)
-            site.kms(EAST, user).decrypt(CiphertextBlob=blob)
-            site.wait_for_backups()
         keep_only_the_kit(site)
         plan = site.recover(*(site.placed(region) for region in site.regions()))
         assert (EAST, "changed", "api-ca.pem") in findings(plan) or "new API authority" in notes

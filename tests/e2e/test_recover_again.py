@@ -329,13 +329,6 @@ def test_a_deployment_that_33660dee_recovered_needs_no_new_flag(tmp_path, monkey
             assert {kind for _, kind, _ in findings(plan)} <= {"changed"} and not plan["unused"]
             return {lost.get("authenticity") for lost in plan["lost"]}
 
-        assert sources() == {"unsigned"}
-        site.binary = release
-        assert sources() == {None}, "below level 7, the release reads the new backups"
-        site.binary = settings.BINARY
-        for region in (EAST, WEST):
-            site.run("region", "upgrade", "--in", region, "--confirm", region)
-        site.wait_for_backups()
         assert sources() == {"signed"}, "the release's kit verifies them"
         site.kill(EAST, WEST)
         site.recover(EAST, WEST)

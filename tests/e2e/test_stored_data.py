@@ -13,7 +13,7 @@ from compat.stored import expiry, fixture, key_stores, restrictions
 from compat.stored.calls import differences
 from compat.stored.clock import Clock
 from compat.stored.content import CONTEXT
-from compat.stored.deployment import HOME, NODE, REMOVED, REPLICA, WITNESS, raise_feature_level
+from compat.stored.deployment import HOME, NODE, REMOVED, REPLICA, WITNESS, assert_at_floor
 from harness import releases, settings
 from harness.clients import key_state
 from harness.cluster import wait_until
@@ -104,7 +104,7 @@ def test_the_comparison_allows_new_fields_and_nothing_else(found, count):
 
 
 @older_releases_are_slow
-def test_a_cluster_opens_whole_before_and_after_its_feature_level_is_raised(local, release):
+def test_a_cluster_opens_whole_at_the_floor_and_again_after_a_restart(local, release):
     with local.deployment(local.clock()) as cluster:
         local.compare(cluster)
         restrictions.compare(local, cluster)
@@ -112,8 +112,7 @@ def test_a_cluster_opens_whole_before_and_after_its_feature_level_is_raised(loca
         if release != "bde43bdd":  # Which had neither countersigned audit logs nor `meridian encrypt`.
             verify_audit_logs(local, cluster)
             decrypt_file(local, cluster)
-        for region in (HOME, REPLICA, WITNESS):
-            raise_feature_level(cluster, region)
+        assert_at_floor(cluster, HOME, REPLICA, WITNESS)
     with cluster:
         local.compare(cluster, without={fixture.USAGE})
         restrictions.compare(local, cluster)
@@ -172,7 +171,7 @@ def test_a_production_region_opens_whole_with_its_sealed_root_key(production):
         production.compare(region)
         restrictions.compare(production, region)
         production.compare_audit(region)
-        raise_feature_level(region, HOME)
+        assert_at_floor(region, HOME)
         region.stop()
         unlock(region, *shares)
         production.compare(region, without={fixture.USAGE})
@@ -220,7 +219,7 @@ def test_custom_key_stores_and_a_root_key_in_tokens_open(binary, release, source
             remove(stored, f"{NODE}/data/state")
         region = stored.deployment(stored.clock())
         with key_stores.attached(stored.root, region), region:
-            raise_feature_level(region, HOME)
+            assert_at_floor(region, HOME)
             stored.compare(region)
         assert_nothing_was_set_aside(stored)
 
@@ -258,7 +257,11 @@ def assert_restores_whole(production, region, backups):
         (production.directory / NODE / name).unlink()
     # With `--others`, the command gives the configuration a new incarnation itself.
     other = shutil.copy(region.config, region.config.with_name("other.toml"))
-    region.run("restore", backups, "--key", key, "--config", region.config, "--others", other, "--confirm", HOME)
+    restore = ["restore", backups, "--key", key, "--config", region.config, "--others", other]
+    assert "The Region returns at feature level 8." in region.run(*restore, check=False).stdout
+    region.run(*restore, "--confirm", HOME)
+    # The level is in the restored files, and no raise at the start stands in for it.
+    assert (production.directory / NODE / "data" / "level").read_text() == "8\n"
     with region:
         production.compare(region, without={"pending deletion", "session", fixture.USAGE})
         restrictions.compare(production, region)

@@ -11,7 +11,7 @@ import pytest
 
 from compat.stored import agent, expiry, fixture, recovery, restrictions, theft
 from compat.stored.calls import Call
-from compat.stored.deployment import HOME, raise_feature_level
+from compat.stored.deployment import HOME, assert_at_floor
 from harness import releases
 from harness.clients import key_state
 from harness.cluster import wait_until
@@ -134,7 +134,7 @@ def test_a_recovered_deployment_opens_whole_and_obeys_its_orders(stored, source)
 
 @pytest.mark.parametrize("release", releases.since("1b2fee98"))
 @pytest.mark.parametrize("source", ["state", *(pytest.param(it, marks=pytest.mark.slow) for it in ("snapshot", "log"))])
-def test_a_theft_a_new_root_secret_and_backup_signatures_hold_before_and_after_the_level_is_raised(stolen, source):
+def test_a_theft_a_new_root_secret_and_backup_signatures_hold_after_the_upgrade_and_a_restart(stolen, source):
     site = stolen.deployment(stolen.clock())
     for node in site.nodes.values():
         for folder in {"state": [], "snapshot": ["state"], "log": ["state", "snapshots"]}[source]:
@@ -144,8 +144,7 @@ def test_a_theft_a_new_root_secret_and_backup_signatures_hold_before_and_after_t
         stolen.compare(site)
         assert_theft_is_open(stolen, site)
         assert_only_the_new_root_secret_works(stolen, site)
-        for region in site.nodes:
-            raise_feature_level(site, region)
+        assert_at_floor(site, *site.nodes)
     with site:
         stolen.compare(site, without={fixture.USAGE})
         assert_theft_is_open(stolen, site)
@@ -159,7 +158,7 @@ def test_a_theft_a_new_root_secret_and_backup_signatures_hold_before_and_after_t
 
 @pytest.mark.slow
 @pytest.mark.parametrize("release", ["1b2fee98"])
-def test_a_region_at_level_7_gets_a_report_that_it_missed_when_its_level_is_raised(stolen):
+def test_a_region_with_a_theft_from_level_7_gets_a_report_that_it_missed(stolen):
     with stolen.deployment(stolen.clock()) as site:
         late = next(region for region in site.regions if region != HOME)
 
@@ -169,14 +168,9 @@ def test_a_region_at_level_7_gets_a_report_that_it_missed_when_its_level_is_rais
         def regions_listing(kind):
             return [region for it in theft.exposed(site) if it["kind"] == kind for region in it["regions"]]
 
-        raise_feature_level(site, HOME)
         site.nodes[late].kill()
         assert f"The theft is recorded in {HOME}" in run("--stolen-kit").stderr
         site.nodes[late].start()
-        assert late in regions_listing("domain-key"), "the home lists it meanwhile"
-        assert late not in regions_listing("authority")
-
-        raise_feature_level(site, late)
         wait_until(lambda: late in regions_listing("authority"), "the report arrives")
         assert run("--acknowledge", "access-key").returncode == 0
         assert not regions_listing("access-key"), "that covers the order and the release's notices"

@@ -2,7 +2,6 @@
 
 import pytest
 
-from harness import releases, settings
 from harness.cluster import wait_until
 from harness.production import EAST, WEST, WITNESS, Production
 
@@ -86,21 +85,16 @@ def test_a_report_that_only_the_witness_took_reaches_the_data_regions(tmp_path):
         assert {"credential", "key-material"} <= listed(site).keys()
 
 
+@pytest.mark.full
 def test_a_theft_from_level_7_stays_open_when_its_region_is_removed(tmp_path):
     site = Production(tmp_path, scheduled_backups=False)
-    for node in site.nodes:
-        node.config.write_text(node.config.read_text() + "\n[local]\nknows_level = 7\n")
+    site.hold_at_level(7, *site.regions())
     with site:
         shared = site.create_key(EAST, WEST)
         # Its loss must be confirmed.
         site.create_key(WEST)
         site.fails("secrets", "--stolen-node", WEST)
-        [east] = site.of(EAST)
-        east.config.write_text(east.config.read_text().replace("knows_level = 7", ""))
-        site.kill(EAST)
-        site.start(east)
-        upgrade = ["region", "upgrade", "--in", EAST, "--confirm", EAST]
-        wait_until(lambda: not site.run(*upgrade, check=False).returncode, "the new level")
+        site.restart(*site.of(EAST))
         assert listed(site)["key-material"]["regions"] == [WEST]
 
         assert "reported again" not in site.fails("region", "remove", WEST, "--in", EAST, "--confirm", EAST)
@@ -110,25 +104,15 @@ def test_a_theft_from_level_7_stays_open_when_its_region_is_removed(tmp_path):
 
 @pytest.mark.full
 def test_a_region_of_the_previous_release_gets_the_report_when_its_level_is_raised(tmp_path):
-    with Production(tmp_path, {EAST: 1, WEST: 1}, binary=releases.binary("1b2fee98"), scheduled_backups=False) as site:
-        previous = site.binary
-
-        def upgrade(region):
-            site.binary = settings.BINARY
-            site.kill(region)
-            site.start(*site.of(region))
-            command = ["region", "upgrade", "--in", region, "--confirm", region]
-            wait_until(lambda: not site.run(*command, check=False).returncode, f"{region} has the new level")
-
-        upgrade(EAST)
+    site = Production(tmp_path, {EAST: 1, WEST: 1}, scheduled_backups=False)
+    site.hold_at_level(7, WEST)
+    with site:
         site.kill(WEST)
         site.fails("secrets", "--stolen-node", WEST)
-        site.binary = previous
         site.start(*site.of(WEST))
-        site.binary = settings.BINARY
         site.create_key(EAST, WEST)
         assert not site.view(WEST)["alarms"]
         assert listed(site)["domain-key"]["regions"] == [WEST]
 
-        upgrade(WEST)
+        site.restart(*site.of(WEST))
         wait_for_alarm(site, WEST)

@@ -1,73 +1,56 @@
-"""Feature levels, and a rolling upgrade from the previous release to this build and back.
+"""Rolling upgrades from the previous release and back, and the upgrade of older ones. test_levels.py needs no release.
 
-The test of feature levels runs this build alone, and limits the level that a node knows (`[local] knows_level`).
-The rolling upgrade runs two real binaries. The previous one is what MERIDIAN_PREVIOUS names or, with `--full`, each
-release in `PREVIOUS`, built from git history."""
+The previous release is built from git history."""
 
-import filecmp
 import itertools
 import json
 import os
 import pathlib
-import re
+import shutil
+import tomllib
 
 import pytest
 
 from harness import prediction, releases, settings
-from harness.clients import refused, wait_primary, wait_state
+from harness.clients import wait_primary, wait_state
 from harness.cluster import wait_until
-from harness.key_stores import external
 from harness.load import Load
 from harness.machines import Machines
-from harness.production import SOUTH, Production, outcome
-from harness.revocations import Revocations, is_safe
+from harness.production import SOUTH, WITNESS, Production, outcome
+from harness.revocations import REFUSALS, Revocations, is_safe
 
 REGION, OTHER = "us-east-1", "eu-west-1"
 NODES = [f"{REGION}-node-{number}" for number in (1, 2, 3)]
 OTHER_NODE = f"{OTHER}-node-1"
 SITE = f"{REGION}=127.0.79.1,127.0.79.2,127.0.79.3"
-# The latest release may have the feature level of this build. An upgrade from this one always raises the level.
-LOWER_LEVEL_RELEASE = "35d5bb8f"
-NAMED_BINARY = os.environ.get("MERIDIAN_PREVIOUS")
-PREVIOUS = [pytest.param(release, marks=pytest.mark.full) for release in releases.since(LOWER_LEVEL_RELEASE)]
 
-# The releases that record thefts.
-WITH_THEFTS = [pytest.param(release, marks=pytest.mark.full) for release in releases.since("1b2fee98")]
+pytestmark = pytest.mark.full
 
 
 @pytest.fixture
-def machines(binary, tmp_path, monkeypatch):
-    """A Region of three nodes that know level 1 alone."""
-    monkeypatch.setenv("MERIDIAN_AUDIT_FILE_MIB", "1")
-    machines = Machines(tmp_path / "deployment", "--region", SITE)
-    for node in NODES:
-        machines.configure(node, "[local]\nknows_level = 1")
-        machines.start(node)
-    try:
-        machines.wait_ready()
-        yield machines
-    finally:
-        machines.end()
+def previous() -> pathlib.Path:
+    return releases.binary(releases.LATEST)
 
 
-@pytest.fixture
-def previous(release) -> pathlib.Path:
-    path = pathlib.Path(NAMED_BINARY).resolve() if NAMED_BINARY else releases.binary(release)
-    assert not filecmp.cmp(path, settings.BINARY, shallow=False), f"{path} is the build under test"
-    return path
-
-
-@pytest.fixture
-def previous_deployment(binary, previous, tmp_path):
-    """Two Regions that the previous release has configured and runs."""
+@pytest.fixture(params=[8, 7])
+def previous_deployment(request, binary, previous, tmp_path):
+    """Two Regions that the previous release has configured and runs, at its newest level or below that."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(settings, "BINARY", previous)
         machines = Machines(tmp_path / "deployment", "--region", SITE, "--region", f"{OTHER}=127.0.79.4")
+    limit = "[local]\nknows_level = 7"
     try:
         for node in machines.hosts:
+            machines.configure(node, limit if request.param == 7 else "")
             machines.start(node, previous)
         machines.wait_ready()
         wait_until(lambda: machines.knows_root(OTHER_NODE), "the second Region has received the root credential")
+        for node in machines.hosts if request.param == 7 else []:
+            assert machines.stop(node) == 0
+            machines.configuration(node).write_text(machines.configuration(node).read_text().replace(limit, "[local]"))
+            machines.start(node, previous)
+            machines.wait_ready()
+        assert levels(machines)["level"] == request.param
         yield machines
     finally:
         machines.end()
@@ -77,110 +60,15 @@ def levels(machines, *arguments, region: str = REGION) -> dict:
     return json.loads(machines.operator("region", "upgrade", "--in", region, "--json", *arguments).stdout)
 
 
-def known_levels(machines) -> list[int]:
-    return sorted(node["knows_level"] for node in levels(machines)["nodes"])
-
-
 def assert_same_state(machines):
     compared = json.loads(machines.operator("node", "compare", "--in", REGION, "--json").stdout)
     assert compared["same"] and len(compared["hashes"]) == len(NODES), compared
 
 
-def assert_refuses_to_start(machines, node: str, level: int, knows: int):
-    # Releases differ in the words between the two levels.
-    said = f"the Region is at feature level {level}, .* levels up to {knows}"
-    wait_until(lambda: re.search(said, machines.log(node)), "it says why")
-    assert machines.running.pop(node).wait(timeout=30) != 0
-
-
-def start_limited(machines, node: str, limited: bool):
-    """Starts a node that knows level 1 alone, or every level of this build."""
-    path = machines.configuration(node)
-    line = "knows_level = 1" if limited else "# knows_level = 1"
-    path.write_text(re.sub(r"(# )?knows_level = 1", line, path.read_text()))
-    machines.start(node)
-
-
-def restart(machines, nodes: list[str], limited: bool):
-    for node in nodes:
-        assert machines.stop(node) == 0
-        start_limited(machines, node, limited)
-        machines.wait_ready(node)
-
-
-def test_a_feature_level_is_used_only_after_every_node_knows_it_and_an_operator_has_raised_it(machines):
-    clients = [machines.kms(node, attempts=10) for node in NODES]
-    key = clients[0].create_key()["KeyMetadata"]["KeyId"]
-
-    def work(worker: int, number: int):
-        kms = clients[worker]
-        sealed = kms.encrypt(KeyId=key, Plaintext=str(number).encode())["CiphertextBlob"]
-        assert kms.decrypt(CiphertextBlob=sealed)["Plaintext"] == str(number).encode()
-        kms.update_key_description(KeyId=key, Description=f"{worker} {number}")
-
-    with Load(work, workers=len(clients)) as load:
-        restart(machines, NODES[2:], limited=False)
-        machines.wait_ready()
-        some = levels(machines)
-        assert (some["level"], some["next_level"]) == (1, 1), "one of three knows more"
-        *others, newest = known_levels(machines)
-        assert others == [1, 1] and newest >= 4
-        restart(machines, NODES[2:], limited=True)
-        restart(machines, NODES, limited=False)
-        assert_same_state(machines)
-    assert not load.failures, load.failures[:3]
-    assert load.calls > 0
-
-    ready = levels(machines)
-    assert (ready["level"], ready["next_level"]) == (1, newest)
-    wrong = machines.operator("region", "upgrade", "--confirm", "eu-west-1", check=False)
-    assert wrong.returncode == 1 and "typing the name" in wrong.stderr
-    # Nothing is written that a node of level 1 could not read.
-    create_store = lambda: machines.kms(NODES[0]).create_custom_key_store(**external("new"))  # noqa: E731
-    assert "region upgrade" in str(refused(create_store, "LimitExceededException"))
-    for _ in range(200):
-        clients[0].encrypt(KeyId=key, Plaintext=b"x", EncryptionContext={"order": "x" * 5_000})
-    found = lambda pattern: list(machines.output.glob(f"*/data/{pattern}"))  # noqa: E731
-    wait_until(lambda: found("audit-copies/*/*.jsonl"), "a full audit file is looked after")
-    assert not found("audit/*.zst")
-    assert levels(machines, "--confirm", REGION)["level"] == newest
-    wait_until(lambda: found("audit/*.zst"), "it is compressed")
-    refused(create_store, "XksProxyUriUnreachableException")
-    # There is no way back from here: a node that knows less says why it does not start, and touches nothing.
-    assert machines.stop(NODES[0]) == 0
-    start_limited(machines, NODES[0], limited=True)
-    assert_refuses_to_start(machines, NODES[0], level=newest, knows=1)
-    start_limited(machines, NODES[0], limited=False)
-    machines.wait_ready()
-    assert_same_state(machines)
-
-
-@pytest.mark.full
-@pytest.mark.parametrize("release", ["01c2dc39"])
-def test_what_an_old_node_does_not_check_is_not_reported_as_fine(previous_deployment):
-    key = previous_deployment.kms(NODES[0], attempts=10).create_key()["KeyMetadata"]["KeyId"]
-    question = ("key", "safe-to-delete", key, "--json")
-    answer = json.loads(previous_deployment.operator(*question, check=False).stdout)
-    assert answer["verdict"] == "unknown" and "restored" in answer["unknown"][0]
-    assert json.loads(previous_deployment.operator(*question, "--ignore-former-nodes").stdout)["verdict"] == "safe"
-    uses = json.loads(previous_deployment.operator("audit", "who", key, "--json").stdout)
-    assert not uses["complete"] and "restored" in uses["unseen"][0]["why"]
-    regions = json.loads(previous_deployment.operator("key", "status", key, "--json").stdout)["regions"]
-    assert [region["last_use_complete"] for region in regions if region["has_key"]] == [False]
-
-    for node in NODES:
-        previous_deployment.kill(node)
-    promote = ("region", "promote", "--lost", REGION, "--to", OTHER, "--unsafe", "--confirm", OTHER, "--json")
-    promoted = previous_deployment.operator(*promote)
-    assert json.loads(promoted.stdout)["keys_elsewhere"] is None and "does not check" in promoted.stderr
-
-
-@pytest.mark.parametrize("release", ["MERIDIAN_PREVIOUS"] if NAMED_BINARY else PREVIOUS)
-def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous_deployment, previous, release):
+def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous_deployment, previous):
     machines = previous_deployment
     clients = [machines.kms(node, attempts=10) for node in NODES]
     other = machines.kms(OTHER_NODE, attempts=10)
-    level = levels(machines)["level"]
     # Ciphertexts of multi-Region keys, each with its plaintext.
     shared: list[tuple[bytes, bytes]] = []
 
@@ -216,7 +104,8 @@ def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous
 
     def roll(binary: pathlib.Path):
         """Every mix of the two releases serves the load, and agrees on changes between the Regions."""
-        for node in (*NODES, OTHER_NODE):
+        # Helm restarts the last pod first, and the next one only when that is ready.
+        for node in (*reversed(NODES), OTHER_NODE):
             assert machines.stop(node) == 0
             machines.start(node, binary)
             machines.wait_ready()
@@ -249,30 +138,19 @@ def test_a_deployment_is_upgraded_node_by_node_under_load_and_goes_back(previous
     ):
         for _ in range(settings.rounds("upgrades", 1, 2)):
             roll(settings.BINARY)
-            assert levels(machines)["level"] == level, "an upgrade does not raise the level by itself"
+            assert [levels(machines, region=region)["level"] for region in (REGION, OTHER)] == [8, 8]
             roll(previous)
         assert_nothing_is_lost()
         roll(settings.BINARY)
-        newest = known_levels(machines)[0]
-        for region in (REGION, OTHER):
-            assert levels(machines, "--confirm", region, region=region)["level"] == newest
         replicate_rotate_and_move()
     assert_nothing_is_lost()
 
-    assert newest > level or release != LOWER_LEVEL_RELEASE
-    # The previous release refuses a raised level, and still serves if the confirmation had nothing to raise.
-    assert machines.stop(NODES[0]) == 0
-    machines.start(NODES[0], previous)
-    if newest > level:
-        assert_refuses_to_start(machines, NODES[0], level=newest, knows=level)
-        machines.start(NODES[0])
-    machines.wait_ready()
-    assert_same_state(machines)
 
-
-@pytest.mark.parametrize("release", ["MERIDIAN_PREVIOUS"] if NAMED_BINARY else WITH_THEFTS)
 def test_an_upgrade_under_iam_changes_loses_none_and_keeps_an_open_theft(binary, previous, tmp_path):
-    with Production(tmp_path, {REGION: 3, OTHER: 1, SOUTH: 1}, binary=previous, scheduled_backups=False) as site:
+    site = Production(tmp_path, {REGION: 3, OTHER: 1, SOUTH: 1}, binary=previous, scheduled_backups=False)
+    site.hold_at_level(7, *site.regions())
+    with site:
+        site.restart(*site.nodes, binary=previous)
         revocations, (_, stolen) = Revocations(site), site.create_user(REGION)
         homes = [site.client("iam", node) for node in site.of(REGION)]
         site.fails("secrets", "--stolen-node", REGION)
@@ -307,18 +185,12 @@ def test_an_upgrade_under_iam_changes_loses_none_and_keeps_an_open_theft(binary,
         with Load(replace_access_key, workers=1, tolerate=True, pause_s=0.5) as load:
             # An old home serves a new Region, and then a new home an old Region.
             for node in site.of(OTHER) + site.of(REGION) + site.of(SOUTH):
-                node.process.terminate()
-                assert node.process.wait(timeout=30) == 0
-                site.start(node)
+                site.restart(node)
                 if node.region == REGION:
                     site.run("node", "transfer-leader", node.number, "--in", REGION)
                 wait_for_changes()
                 revocations.revoke(REGION, site.create_user(REGION))
                 assert theft <= exposed(), f"after the upgrade of {node.directory.name}"
-            for region in site.regions():
-                site.run("region", "upgrade", "--in", region, "--confirm", region)
-                wait_for_changes()
-                assert theft <= exposed(), f"after the level of {region} was raised"
         assert_nothing_is_lost(REGION, *site.regions())
         assert "stolen secrets still work" in site.fails("status")
 
@@ -335,3 +207,74 @@ def test_an_upgrade_under_iam_changes_loses_none_and_keeps_an_open_theft(binary,
         assert_nothing_is_lost(OTHER, OTHER, SOUTH)
         site.start(*site.of(REGION))
         assert theft <= exposed()
+
+
+@pytest.mark.parametrize("upgraded", [REGION, OTHER])
+def test_beside_regions_at_level_7_a_revocation_reaches_all_and_survives_a_promotion(binary, previous, tmp_path, upgraded):
+    site = Production(tmp_path, {REGION: 1, OTHER: 1, WITNESS: 1}, binary=previous, scheduled_backups=False)
+    site.hold_at_level(7, *site.regions())
+    with site:
+        site.restart(*site.nodes, binary=previous)
+        site.restart(*site.of(upgraded))
+        site.binary = binary
+        assert {name: view["level"] for name, view in site.views().items()} == {REGION: 7, OTHER: 7, WITNESS: 7, upgraded: 8}
+        revocations = Revocations(site)
+        for how in REFUSALS:
+            revocations.revoke(REGION, site.create_user(REGION), how)
+        revocations.check(REGION)
+        site.kill(REGION)
+        site.run("region", "promote", "--lost", REGION, "--to", OTHER, "--kit", site.kit)
+        revocations.check(OTHER, *site.of(OTHER))
+        site.start(*site.of(REGION))
+        revocations.check(OTHER)
+
+
+@pytest.mark.parametrize("release", releases.since("bde43bdd"))
+def test_nodes_that_were_killed_at_different_positions_serve_with_one_dead(binary, tmp_path, release):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(settings, "BINARY", releases.binary(release))
+        machines = Machines(tmp_path / "deployment", "--region", f"{REGION}=127.0.79.11,127.0.79.12,127.0.79.13")
+        ahead, dead, behind = NODES
+        # Before level 8, each node of the home could have a root secret of its own.
+        credentials = machines.output / "operator" / "credentials"
+        secret = tomllib.loads(machines.configuration(behind).read_text())["credential"][0]["secret_access_key"]
+        other_secret = secret[::-1]
+        machines.configuration(behind).write_text(machines.configuration(behind).read_text().replace(secret, other_secret))
+        try:
+            for node in NODES:
+                machines.start(node, releases.binary(release))
+            machines.wait_ready()
+            machines.kill(behind)
+            kms = machines.kms(ahead, attempts=10)
+
+            def work(*_):
+                key = kms.create_key()["KeyMetadata"]["KeyId"]
+                return key, kms.encrypt(KeyId=key, Plaintext=key)["CiphertextBlob"]
+
+            with Load(work, workers=4, tolerate=True) as load:
+                wait_until(lambda: len(load.noted) > 50, "the other two nodes get ahead")
+                machines.kill(ahead, dead)
+        finally:
+            machines.end()
+
+    try:
+        # Without its applied state, a node has only unapplied entries.
+        shutil.rmtree(machines.output / ahead / "data" / "state")
+        for node in (ahead, behind):
+            machines.start(node)
+        machines.wait_ready(ahead, behind)
+        assert levels(machines)["level"] >= 8
+        machines.start(dead)
+        machines.wait_ready()
+        accepted = []
+        for candidate in (secret, other_secret):
+            credentials.write_text(credentials.read_text().replace(secret, candidate))
+            outcomes = {outcome(machines.kms(node, attempts=10).list_keys) for node in NODES}
+            assert outcomes in ({"ok"}, {"InvalidSignatureException"}), "the nodes agree on the root secret"
+            accepted += [machines.kms(node, attempts=10) for node in NODES] * (outcomes == {"ok"})
+        assert len(accepted) == len(NODES)
+        for client, (key, ciphertext) in itertools.product(accepted, load.noted):
+            assert client.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == key.encode()
+        assert_same_state(machines)
+    finally:
+        machines.end()

@@ -20,7 +20,7 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-from harness import settings, settled
+from harness import releases, settings, settled
 from harness.cluster import wait_until
 
 EAST, WEST, WITNESS, SOUTH = "us-east-1", "eu-west-1", "eu-central-1", "ap-south-1"
@@ -94,6 +94,8 @@ class Production:
         settle: bool = True,
     ) -> None:
         self.root, self.binary = root, binary
+        # The Regions whose nodes run another program than the commands.
+        self.binaries: dict[str, pathlib.Path] = {}
         self.before_command: Callable[[list[str], dict[str, str]], None] = lambda *_: None
         # Earlier releases lack some of the barrier's metrics.
         self.settles = settle and binary == settings.BINARY
@@ -198,11 +200,29 @@ class Production:
         environment = {**os.environ, "MERIDIAN_ROOT_KEY_PASSPHRASE_FILE": str(self.passphrase)}
         for node in nodes:
             with (self.root / f"{node.region}-{node.host}.log").open("ab") as log:
-                command: list[Any] = [self.binary, "server", "--stop-on-stdin-eof", "--config", node.config, *flags]
+                binary = self.binaries.get(node.region, self.binary)
+                command: list[Any] = [binary, "server", "--stop-on-stdin-eof", "--config", node.config, *flags]
                 node.process = subprocess.Popen(command, stderr=log, stdin=subprocess.PIPE, env=environment)
             self.started.append(node)
         if wait:
             self.wait_ready(*nodes)
+
+    def hold_at_level(self, level: int, *regions: str) -> None:
+        """Has the previous release found and run these Regions at a level that this build does not serve at."""
+        self.settles = False
+        for node in self.of(*regions):
+            self.binaries[node.region] = releases.binary(releases.LATEST)
+            node.config.write_text(f"{node.config.read_text()}\n[local]\nknows_level = {level}\n")
+
+    def restart(self, *nodes: Node, binary: pathlib.Path = settings.BINARY) -> None:
+        """Restarts the nodes one by one, as a rollout does, with every level that `binary` knows."""
+        for node in nodes:
+            assert node.process
+            node.process.terminate()
+            node.process.wait(timeout=30)
+            node.config.write_text(re.sub(r"knows_level = \d+\n", "", node.config.read_text()))
+            self.binaries[node.region] = binary
+            self.start(node)
 
     def wait_ready(self, *nodes: Node) -> None:
         for node in nodes:

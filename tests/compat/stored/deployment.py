@@ -206,10 +206,11 @@ class ProductionRegion(Deployment):
         return tomllib.loads(self.config.read_text())
 
 
-def raise_feature_level(deployment: Deployment, region: str) -> None:
-    def levels() -> Any:
-        shown = deployment.operator("region", "upgrade", "--in", region)
-        return all(node["knows_level"] for node in shown["nodes"]) and shown
+def assert_at_floor(deployment: Deployment, *regions: str) -> None:
+    """A Region that serves has raised its level by itself."""
+    for region in regions:
 
-    newest = max(node["knows_level"] for node in wait_until(levels, f"all nodes of {region} report")["nodes"])
-    assert deployment.operator("region", "upgrade", "--in", region, "--confirm", region)["level"] == newest
+        def level(region: str = region) -> Any:
+            return deployment.operator("region", "upgrade", "--in", region)["level"]
+
+        assert wait_until(level, f"{region} has a leader") >= 8
