@@ -17,6 +17,7 @@ TYPES = {
     r"[ui](\d+|size)|NonZero\w+|NodeId": "integer",
     r"f64": "number",
     r"PathBuf": "path",
+    r"UtcDate": "date",
     r"SocketAddr": "IP address and port",
     r"BTreeMap<.*|.*SuppliedConditions": "table",
 }
