@@ -46,8 +46,8 @@ class Setting:
 @functools.cache
 def source(crate: str) -> str:
     """Returns the code of a crate, with its configuration modules first."""
-    [root] = settings.ROOT.glob(f"crates/**/{crate.replace('_', '-')}/src")
-    paths = sorted(root.rglob("*.rs"), key=lambda path: ("config" not in str(path.relative_to(root)), path))
+    files = settings.ROOT.glob(f"crates/*/{crate.replace('_', '-')}/src/**/*.rs")
+    paths = sorted(files, key=lambda path: ("config" not in str(path).rpartition("/src/")[2], path))
     return "".join(path.read_text() for path in paths)
 
 

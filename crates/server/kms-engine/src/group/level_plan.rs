@@ -171,20 +171,19 @@ mod tests {
     #[test]
     fn the_obstacle_is_the_member_or_the_latest_time() {
         let at = |hour| Timestamp::from_millis(hour * HOUR_MS);
-        let (warm, fresh) = (&release(9, 30, None), &release(9, 4, None));
+        let warm = &release(9, 30, None);
+        let fresh = &release(9, 4, None);
         let obstacle = |present, last| planned(present, &[warm, fresh, &last]).unwrap_err();
-        let (node, until) = (2, at(1_020));
-        let early_date = release(9, 30, Some(1_010));
-        assert_eq!(
-            obstacle(8, early_date),
-            LevelObstacle::Uptime { node, until }
-        );
-        let (node, until) = (3, at(1_030));
-        let late_date = release(9, 30, Some(1_030));
-        assert_eq!(
-            obstacle(8, late_date),
-            LevelObstacle::Postponed { node, until }
-        );
+        let uptime = LevelObstacle::Uptime {
+            node: 2,
+            until: at(1_020),
+        };
+        assert_eq!(obstacle(8, release(9, 30, Some(1_010))), uptime);
+        let date = LevelObstacle::Postponed {
+            node: 3,
+            until: at(1_030),
+        };
+        assert_eq!(obstacle(8, release(9, 30, Some(1_030))), date);
         assert_eq!(obstacle(8, None), LevelObstacle::Silent(3));
         for (present, knows) in [(8, 8), (1, 7)] {
             let obstacle = obstacle(present, release(knows, 30, None));
