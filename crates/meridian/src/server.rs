@@ -7,12 +7,12 @@ use kms_client::AwsEnvironment;
 use kms_engine::disturbance::{Disturbance, Disturbances};
 use kms_node::{
     FoundingTicket, NodeConfig,
-    api::rates::RateMode,
     backup::Location,
     config::{
         ArchiveConfig, BackupConfig, HeaderList, HsmClusterConfig, Passphrase, TracesConfig,
         UtcDate, XksEndpointConfig,
     },
+    rates::RateMode,
     run_node,
 };
 use kms_os::{platform, stdin::stdin_ended};

@@ -11,7 +11,6 @@ mod domain_keys;
 mod explain;
 mod exposures;
 pub(crate) mod failover;
-pub(crate) mod invitation;
 mod key_stop;
 mod last_use;
 mod promotion;
@@ -47,19 +46,19 @@ use crate::{
         access_keys::AccessKeys, certificates::Certificates, root_keys::KeyFiles,
         root_tokens::RootTokens,
     },
-    node::{founding::Founding, peer_histories::PeerHistories},
+    region::{founding::Founding, peer_histories::PeerHistories},
 };
 
 /// The administration of one node.
 pub(crate) struct Admin {
-    pub(crate) readiness: Arc<crate::node::readiness::Readiness>,
+    pub(crate) readiness: Arc<crate::region::readiness::Readiness>,
     pub(crate) config: NodeConfig,
     /// Where other Regions are reached that the directory says nothing of.
     pub(crate) addresses: BTreeMap<Region, Vec<String>>,
     pub(crate) group: Group,
     pub(crate) founding: Arc<Founding>,
     pub(crate) peer_histories: Arc<PeerHistories>,
-    pub(crate) startup_records: Arc<crate::node::startup_records::StartupRecords>,
+    pub(crate) startup_records: Arc<crate::region::startup_records::StartupRecords>,
     pub(crate) region: RegionHandle,
     pub(crate) operators: Arc<OperatorOrders>,
     pub(crate) audit: AuditLog,

@@ -1,9 +1,8 @@
 //! The KMS, IAM, STS, CloudTrail and XKS proxy APIs, from an authenticated request to its response.
 
-pub(crate) mod credentials;
+pub(crate) mod calls;
 pub(crate) mod events;
-pub(crate) mod opened;
-pub mod rates;
+pub(crate) mod file_budget;
 pub(crate) mod service;
 pub(crate) mod stale_reads;
 pub(crate) mod unidentified;

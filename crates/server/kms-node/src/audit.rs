@@ -1,6 +1,7 @@
 //! Writes, copies, countersigns and queries the audit log.
 
 pub(crate) mod change;
+pub(crate) mod completion;
 pub(crate) mod copies;
 pub(crate) mod countersigned;
 pub(crate) mod feed;

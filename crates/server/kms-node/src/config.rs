@@ -6,6 +6,8 @@ mod archive;
 mod backup;
 mod check;
 mod date;
+pub(crate) mod founding_ticket;
+pub(crate) mod invitation;
 mod key_stores;
 mod oidc;
 mod traces;
@@ -20,6 +22,7 @@ pub use key_stores::{
 pub use oidc::OidcIssuerEntry;
 pub use traces::{HeaderList, TracesConfig};
 
+use founding_ticket::FoundingTicket;
 use kms_crypto::{KeyPin, RecipientId, VerifyingKey};
 use kms_engine::{EngineConfig, group::LevelPolicy};
 use kms_ops::Settings;
@@ -39,7 +42,7 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-use crate::{FoundingTicket, api::rates::RequestRates};
+use crate::rates::RequestRates;
 
 /// The configuration of one node.
 #[derive(Debug, Clone, Deserialize)]

@@ -3,9 +3,12 @@
 pub(crate) mod access_keys;
 pub(crate) mod certificates;
 mod configured_secrets;
+pub(crate) mod credentials;
 pub(crate) mod domain_keys;
 pub(crate) mod exposures;
 pub(crate) mod key_stores;
+mod opened;
+pub(crate) mod restricted_keys;
 pub(crate) mod root_keys;
 pub mod root_tokens;
 pub(crate) mod tokens;

@@ -5,17 +5,17 @@
 //! `kms-transport`.
 
 mod admin;
-pub mod api;
+mod api;
 mod audit;
 pub mod backup;
 pub mod config;
 mod host;
 pub mod keys;
 mod node;
+pub mod rates;
+mod region;
 mod telemetry;
 
-pub use admin::invitation::Hex;
-pub use config::{ConfigError, NodeConfig};
-pub use host::founding_ticket::FoundingTicket;
+pub use config::{ConfigError, NodeConfig, founding_ticket::FoundingTicket, invitation::Hex};
 pub use kms_raft::is_opening_state;
 pub use node::{NodeError, run_node};

@@ -2,20 +2,8 @@
 //!
 //! What is opened, and in which order, is in `node/open.rs`; which tasks run is in `node/tasks.rs`.
 
-mod catch_up;
-mod clone_watch;
-pub(crate) mod denials;
-mod file_budget;
-pub(crate) mod founding;
 mod mode;
 mod open;
-pub(crate) mod peer_histories;
-pub(crate) mod readiness;
-pub(crate) mod regions;
-pub(crate) mod rollback_check;
-mod shared_digests;
-pub(crate) mod startup_records;
-mod state_watch;
 mod tasks;
 
 pub(crate) use open::read_signing_keys;
@@ -51,11 +39,13 @@ use tokio::{net::TcpListener, sync::mpsc};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use crate::{
-    admin::invitation::{Invitation, InvitationError},
     api::xks_proxy::Tenant,
     audit::{countersigned::Covered, scrub::AuditScrub},
     backup::{BackupPlan, BoxError},
-    config::{ConfigError, NodeConfig},
+    config::{
+        ConfigError, NodeConfig,
+        invitation::{Invitation, InvitationError},
+    },
     host::{
         data_dir::{self, DataDirError},
         space::{self, Space},
@@ -64,7 +54,10 @@ use crate::{
         certificates::Certificates, key_stores::CustomKeyStores, root_keys::KeyFiles,
         root_tokens::RootTokens,
     },
-    node::{founding::Founding, peer_histories::PeerHistories, readiness::Readiness},
+    region::{
+        founding::Founding, peer_histories::PeerHistories, readiness::Readiness,
+        startup_records::StartupRecords,
+    },
     telemetry::traces::{Exporter, Traces},
 };
 
@@ -266,7 +259,7 @@ struct Node {
     group: Group,
     founding: Arc<Founding>,
     peer_histories: Arc<PeerHistories>,
-    startup_records: Arc<startup_records::StartupRecords>,
+    startup_records: Arc<StartupRecords>,
     keyring: Arc<RegionKeyRing>,
     key_files: Arc<KeyFiles>,
     root_tokens: Arc<RootTokens>,

@@ -7,7 +7,7 @@ use kms_types::Entropy;
 use serde_json::Value;
 
 use super::{Admin, Reply};
-use crate::node::denials::operator_denials;
+use crate::region::denials::operator_denials;
 
 /// What an answer to an operator says of itself.
 pub(super) trait Answer {

@@ -9,7 +9,7 @@ use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{Admin, Reply, audited::Answer};
-use crate::{backup, config::TlsFiles, node::regions::addresses};
+use crate::{backup, config::TlsFiles, region::directory_watch::addresses};
 
 const MAX_SKEW_MS: u64 = 15 * 60_000;
 /// An active Region ticks every second.

@@ -11,7 +11,7 @@ use kms_types::KeyRef;
 use serde_json::{Value, json};
 
 use super::{Admin, Reply, audited::Answer, records::find_key};
-use crate::node::regions::addresses;
+use crate::region::directory_watch::addresses;
 
 impl Answer for pb::RestrictKeyReply {}
 

@@ -16,8 +16,8 @@ use super::{
     promotion::{is_promoted, takeover_view},
 };
 use crate::{
-    admin::invitation::{Hex, Invitation},
-    node::regions::addresses,
+    config::invitation::{Hex, Invitation},
+    region::directory_watch::addresses,
 };
 
 /// Registers in one answer.

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::{Admin, Reply, clock, domain_keys, hash, millis, regions};
 use crate::{
     config::Role,
-    keys::access_keys::{self},
-    telemetry::{restricted_keys::RestrictedKeys, task_alarms},
+    keys::{access_keys, restricted_keys::RestrictedKeys},
+    telemetry::task_alarms,
 };
 
 impl Admin {

@@ -3,12 +3,9 @@
 //! Deliberately absent: how a call is decided (`decide.rs`), HTTP, and the verification of
 //! signatures.
 
-mod completion;
 mod iam;
 mod new_replica;
 pub(crate) mod record;
-
-pub(crate) use completion::Completion;
 
 use kms_audit::{AuditLog, Event};
 use kms_engine::group::READ_DEADLINE;
@@ -32,17 +29,19 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     api::{
-        credentials::{ConfiguredCredentials, OpenedCredentials, StateCredentials},
-        rates::Rates,
-        stale_reads::StaleReads,
-        unidentified::UnidentifiedRefusals,
+        calls::Calls, stale_reads::StaleReads, unidentified::UnidentifiedRefusals,
         web_identity::OidcIssuers,
     },
-    audit::{change::ChangeAudit, outbox::AuditOutbox},
-    node::readiness::Readiness,
-    telemetry::{calls::Calls, metrics::Metrics, traces::Traces},
+    audit::{
+        change::ChangeAudit,
+        completion::{Completion, run_to_completion},
+        outbox::AuditOutbox,
+    },
+    keys::credentials::{ConfiguredCredentials, OpenedCredentials, StateCredentials},
+    rates::Rates,
+    region::readiness::Readiness,
+    telemetry::{metrics::Metrics, traces::Traces},
 };
-use completion::run_to_completion;
 use record::identity_of;
 
 /// What a caller hears while the last room on the disk is the log's.

@@ -5,9 +5,9 @@ use kms_engine::{decide::ChangeRecorder, group::ProposeError};
 use kms_state::{AuditDraft, AuditEventId, Command, Outcome, Proposal};
 use std::{error::Error, sync::Arc};
 
-use crate::{
-    api::service::Completion,
-    audit::outbox::{AuditOutbox, Claim},
+use crate::audit::{
+    completion::Completion,
+    outbox::{AuditOutbox, Claim},
 };
 
 /// Encodes the record of a request from what its decision has found out.

@@ -14,7 +14,7 @@ use kms_state::{Command, ServiceEvent, ServiceEventId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-use crate::node::readiness::Readiness;
+use crate::region::readiness::Readiness;
 
 /// Events in one round.
 const BATCH: usize = 64;

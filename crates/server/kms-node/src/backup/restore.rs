@@ -23,9 +23,8 @@ use std::{
 };
 
 use crate::{
-    admin::invitation::InvitationError,
     backup::{self, Authenticity, FileError, HistorySummary, LeftOut},
-    config::{NodeConfig, Role},
+    config::{NodeConfig, Role, invitation::InvitationError},
     host::data_dir::{self, DataDirError},
 };
 

@@ -46,7 +46,7 @@ pub enum ConfigError {
         "[request_rates] per_second: `{0}` is not a request class with its own rate, or its rate \
          is not a non-negative number. Encrypt, Decrypt and the like count in the class of their \
          key. The classes are {names}",
-        names = crate::api::rates::Class::names()
+        names = crate::rates::Class::names()
     )]
     RequestRate(String),
     /// A service name that cannot be part of an alias.

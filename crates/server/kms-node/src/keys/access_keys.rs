@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 
 use zeroize::Zeroizing;
 
-use crate::api::credentials::ConfiguredCredentials;
+use crate::keys::credentials::ConfiguredCredentials;
 
 /// An access key id and its secret.
 type RestoredSecret = (String, Zeroizing<String>);

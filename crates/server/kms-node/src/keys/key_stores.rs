@@ -16,7 +16,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{api::rates::Rates, config::NodeConfig, keys::tokens::Logins};
+use crate::{config::NodeConfig, keys::tokens::Logins, rates::Rates};
 use clusters::Clusters;
 use proxies::Proxies;
 

@@ -33,15 +33,12 @@ use tokio::{
 };
 use zeroize::Zeroizing;
 
-use super::{
-    Inlets, Node, NodeError, mode, rollback_check::RollbackCheck, startup_records::StartupRecords,
-};
+use super::{Inlets, Node, NodeError, mode};
 use crate::{
-    admin::invitation::Invitation,
     api::xks_proxy::Tenant,
     audit::{countersigned::RememberedLogs, forwarded::ForwardedChanges, scrub::AuditScrub},
     backup::BackupPlan,
-    config::NodeConfig,
+    config::{NodeConfig, invitation::Invitation},
     host::{
         data_dir::{self, DataDirError},
         file_changes::UnusableFiles,
@@ -54,7 +51,10 @@ use crate::{
         root_tokens::RootTokens,
         tokens::Logins,
     },
-    node::{founding::Founding, peer_histories::PeerHistories, readiness::Readiness},
+    region::{
+        founding::Founding, peer_histories::PeerHistories, readiness::Readiness,
+        rollback_check::RollbackCheck, startup_records::StartupRecords,
+    },
     telemetry::traces::{Exporter, Traces},
 };
 
@@ -482,7 +482,7 @@ async fn open_xks_proxy(
         ready,
         tls: Some(Arc::new(tls.map_err(|error| failed(error.to_string()))?)),
         listener: listen(proxy.listen, "xks_proxy").await?,
-        options: super::file_budget::port_options(config),
+        options: crate::api::file_budget::port_options(config),
         proxies: TrustedProxies::new(config.trusted_proxies.clone()),
     };
     Ok(Some((port, tenants.map_err(failed)?)))

@@ -27,18 +27,18 @@ use super::{Ending, Inlets, Node, NodeError, open::audit_retention};
 use crate::{
     admin::Admin,
     api::{
-        credentials::ConfiguredCredentials, rates::Rates, service::Service,
-        stale_reads::StaleReads, unidentified::UnidentifiedRefusals, web_identity::OidcIssuers,
-        xks_proxy::XksProxy,
+        calls::Calls, service::Service, stale_reads::StaleReads,
+        unidentified::UnidentifiedRefusals, web_identity::OidcIssuers, xks_proxy::XksProxy,
     },
     audit::{
         countersigned::Countersigning, feed::AuditFeed, files::AuditFiles, mirror::AuditMirror,
         outbox::AuditOutbox, service_events::AuditWriter,
     },
     backup::ScheduledBackups,
-    keys::{access_keys::AccessKeys, domain_keys::Rewrapping},
-    node::regions::DirectoryWatch,
-    telemetry::{calls::Calls, metrics::Metrics},
+    keys::{access_keys::AccessKeys, credentials::ConfiguredCredentials, domain_keys::Rewrapping},
+    rates::Rates,
+    region::directory_watch::DirectoryWatch,
+    telemetry::metrics::Metrics,
 };
 
 /// The tasks that run.
@@ -244,7 +244,7 @@ impl Node {
             ready: self.readiness.subscribe(),
             listener: api,
             tls: api_tls,
-            options: super::file_budget::port_options(&self.config),
+            options: crate::api::file_budget::port_options(&self.config),
             proxies: TrustedProxies::new(self.config.trusted_proxies.clone()),
         };
         let xks_proxy = xks_proxy.map(|(port, tenants)| {
@@ -289,7 +289,7 @@ impl Node {
         tasks.add_endless(run_pinning(self.group.clone()));
         tasks.add_endless(run_raft_timers(self.group.clone()));
         tasks.add_endless(run_probes(self.group.clone()));
-        tasks.add_endless(super::state_watch::run(self.config.data_dir.clone()));
+        tasks.add_endless(crate::host::state_watch::run(self.config.data_dir.clone()));
         tasks.add_endless(run_handover(self.group.clone()));
         tasks.add_endless(run_stop_lease(self.group.clone()));
         tasks.add_endless(run_majority_watch(self.group.clone()));

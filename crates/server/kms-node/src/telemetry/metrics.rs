@@ -11,17 +11,19 @@ use std::{collections::BTreeMap, fmt::Write, sync::Arc};
 use tokio::time::Instant;
 
 use crate::{
-    api::unidentified::{Tally, UnidentifiedRefusals},
+    api::{
+        calls::{BOUNDS_S, Calls, Figures},
+        unidentified::{Tally, UnidentifiedRefusals},
+    },
     audit::{countersigned::Covered, scrub::AuditScrub},
     backup::{BackupPlan, BackupWatch},
     host::space::Space,
-    keys::{certificates::Certificates, domain_keys::earlier_materials, root_tokens::RootTokens},
-    node::readiness::Readiness,
-    telemetry::{
-        calls::{BOUNDS_S, Calls, Figures},
-        restricted_keys::RestrictedKeys,
-        traces::Traces,
+    keys::{
+        certificates::Certificates, domain_keys::earlier_materials,
+        restricted_keys::RestrictedKeys, root_tokens::RootTokens,
     },
+    region::readiness::Readiness,
+    telemetry::traces::Traces,
 };
 
 /// Where the figures come from.
@@ -31,7 +33,7 @@ pub(crate) struct Metrics {
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) unidentified: Arc<UnidentifiedRefusals>,
     pub(crate) calls: Arc<Calls>,
-    pub(crate) failover_risks: super::failover_risks::FailoverRisks,
+    pub(crate) failover_risks: crate::region::failover_risks::FailoverRisks,
     pub(crate) traces: Option<Traces>,
     pub(crate) audit_scrub: Arc<AuditScrub>,
     pub(crate) space: Arc<Space>,

@@ -4,8 +4,8 @@
 
 use kms_node::{
     NodeConfig,
-    api::rates::{RateMode, RequestRates},
     config::{BackupConfig, Listen, RootKeyConfig, TlsFiles},
+    rates::{RateMode, RequestRates},
 };
 use kms_pki::api_tls;
 use std::collections::BTreeMap;

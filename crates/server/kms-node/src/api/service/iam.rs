@@ -15,12 +15,11 @@ use kms_types::Principal;
 
 use super::{
     Service,
-    completion::Completion,
     record::{circumstances, identity_of},
 };
 use crate::{
     api::events,
-    audit::{change::ChangeAudit, iam as iam_audit},
+    audit::{change::ChangeAudit, completion::Completion, iam as iam_audit},
 };
 
 impl Service {

@@ -14,7 +14,7 @@ use std::{
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use crate::{api::rates::Bucket, config::XksTenantConfig};
+use crate::{config::XksTenantConfig, rates::Bucket};
 
 /// What AWS sends to one store at most [KMS:requests-per-second].
 const REQUESTS_PER_SECOND: u32 = 1_800;

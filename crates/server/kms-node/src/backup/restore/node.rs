@@ -11,8 +11,7 @@ use zeroize::Zeroizing;
 
 use super::{RestoreError, UnfinishedRestore, io_error, open_domain_keys, write_data_dir};
 use crate::{
-    admin::invitation::Invitation,
-    config::NodeConfig,
+    config::{NodeConfig, invitation::Invitation},
     keys::{root_keys, root_tokens},
     node::read_signing_keys,
 };

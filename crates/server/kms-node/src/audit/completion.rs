@@ -25,7 +25,7 @@ impl Completion {
 }
 
 /// Polls the request in place, and moves it to a task of its own only if it is dropped too early.
-pub(super) fn run_to_completion<T: Send + 'static>(
+pub(crate) fn run_to_completion<T: Send + 'static>(
     request: impl FnOnce(Completion) -> Reply<'static, T>,
 ) -> Reply<'static, T> {
     let completion = Completion::default();

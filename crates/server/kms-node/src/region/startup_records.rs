@@ -8,7 +8,7 @@ use kms_state::{Command, OperatorKey, SignedOrder, State};
 use kms_types::Timestamp;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::{NodeConfig, admin::invitation::Invitation};
+use crate::config::{NodeConfig, invitation::Invitation};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const PROFILE_WAIT: Duration = Duration::from_secs(3);

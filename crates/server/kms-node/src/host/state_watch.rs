@@ -9,7 +9,7 @@ use crate::telemetry::task_alarms;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs until it is dropped.
-pub(super) async fn run(data_dir: PathBuf) {
+pub(crate) async fn run(data_dir: PathBuf) {
     let path = data_dir.join(kms_raft::STATE_DIR);
     loop {
         sleep(CHECK_INTERVAL).await;

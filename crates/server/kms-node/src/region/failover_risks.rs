@@ -34,7 +34,7 @@ struct CachedCounts {
 }
 
 impl FailoverRisks {
-    pub(super) fn counts(
+    pub(crate) fn counts(
         &self,
         state: State,
         peers: BTreeMap<Region, PeerStatus>,

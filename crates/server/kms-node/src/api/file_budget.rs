@@ -8,7 +8,7 @@ use crate::config::NodeConfig;
 const RESERVED_FILES: usize = 384;
 
 /// Returns the limits of the API port and of the XKS proxy's port.
-pub(super) fn port_options(config: &NodeConfig) -> ServerOptions {
+pub(crate) fn port_options(config: &NodeConfig) -> ServerOptions {
     let open_files = kms_transport::open_file_limit();
     let ports = 1 + usize::from(config.xks_proxy.is_some());
     let max_connections = connections_per_port(open_files, ports);

@@ -130,7 +130,7 @@ fn grouped_operations_are_exactly_those_that_are_classed_by_group() {
 
 #[test]
 fn the_manual_lists_every_class() {
-    let page = include_str!("../../../../../../docs/reference/request-rates.md");
+    let page = include_str!("../../../../../docs/reference/request-rates.md");
     let names = Class::names();
     for name in names.split(", ").filter(|it| !it.contains(' ')) {
         assert!(page.contains(&format!("`{name}`")), "{name}");

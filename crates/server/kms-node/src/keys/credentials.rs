@@ -16,8 +16,8 @@ use std::{collections::HashMap, sync::Arc};
 use zeroize::Zeroizing;
 
 use crate::{
-    api::opened::{Name, Opened},
     config::{CredentialEntry, NodeConfig, ServiceEntry},
+    keys::opened::{Name, Opened},
 };
 
 /// The credentials of the configuration, fixed at start: one root per account, and the services.

@@ -21,8 +21,10 @@ use tokio::{
 
 use crate::{
     backup::evidence::earlier_backup,
-    config::NodeConfig,
-    host::founding_ticket::{self, FoundingTicket, TicketError},
+    config::{
+        NodeConfig,
+        founding_ticket::{self, FoundingTicket, TicketError},
+    },
 };
 
 /// How long an operator's request waits for nodes that are still starting.

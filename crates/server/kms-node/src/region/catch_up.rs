@@ -54,7 +54,7 @@ impl DenialCatchUp {
     }
 
     /// Runs until it is dropped.
-    pub(super) async fn run(self: Arc<Self>, link: Arc<TonicRegionLink>) {
+    pub(crate) async fn run(self: Arc<Self>, link: Arc<TonicRegionLink>) {
         loop {
             if self.is_due() {
                 let outages = self.catch_up(&link).await;
