@@ -10,7 +10,7 @@ mod deployment;
 mod domain_keys;
 mod explain;
 mod exposures;
-pub(crate) mod failover;
+mod failover;
 mod key_stop;
 mod last_use;
 mod promotion;

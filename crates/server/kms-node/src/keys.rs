@@ -11,4 +11,5 @@ mod opened;
 pub(crate) mod restricted_keys;
 pub(crate) mod root_keys;
 pub mod root_tokens;
+pub(crate) mod seed_files;
 pub(crate) mod tokens;

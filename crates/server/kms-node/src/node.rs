@@ -6,8 +6,6 @@ mod mode;
 mod open;
 mod tasks;
 
-pub(crate) use open::read_signing_keys;
-
 use futures::future::BoxFuture;
 use kms_admin::OperatorOrders;
 use kms_archive::Archive;
@@ -52,7 +50,7 @@ use crate::{
     },
     keys::{
         certificates::Certificates, key_stores::CustomKeyStores, root_keys::KeyFiles,
-        root_tokens::RootTokens,
+        root_tokens::RootTokens, seed_files::SeedFileError,
     },
     region::{
         founding::Founding, peer_histories::PeerHistories, readiness::Readiness,
@@ -85,13 +83,8 @@ pub enum NodeError {
     #[error("root key")]
     RootKey(#[from] RootKeyError),
     /// The signing key, or the recovery key of a local cluster, cannot be read.
-    #[error("key `{}`: {why}", path.display())]
-    SigningKey {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        why: String,
-    },
+    #[error(transparent)]
+    SigningKey(#[from] SeedFileError),
     /// The root certificate of attestation documents cannot be read.
     #[error("attestation root `{}`: {why}", path.display())]
     AttestationRoot {

@@ -8,9 +8,7 @@ use kms_state::{RegionRole, State};
 use kms_types::{AccountId, NodeId, Region};
 
 use super::{Admin, Reply, changed, driver, other_action, parse, regions::committed_of};
-
-/// A Region that was heard within this time is alive.
-pub(super) const ALIVE_MS: u64 = 5_000;
+use crate::region::failover_risks::ALIVE_MS;
 
 /// What is lost, and the name whose typing accepts that.
 #[derive(Debug, PartialEq, Eq)]

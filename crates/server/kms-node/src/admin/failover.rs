@@ -1,13 +1,13 @@
 //! Reports whether this Region could take over, and ends the alarms that a failover leaves.
 
 use kms_admin::{AdminError, admin_messages as pb};
-use kms_engine::region_driver::PeerStatus;
 use kms_failover::risk::facts::{KEYS_PER_PAGE, RegionFacts};
 use kms_state::{Command, Notice, State, encode};
 use kms_types::Region;
 use std::time::Duration;
 
 use super::{Admin, Reply, aside, done, parse};
+use crate::region::failover_risks::is_heard;
 
 const READMISSION_LIMIT: Duration = Duration::from_secs(20);
 
@@ -126,11 +126,6 @@ impl Admin {
             }
         }
     }
-}
-
-/// A new leader has heard no peer yet, so the age of its canary counts instead.
-pub(crate) fn is_heard(peer: &PeerStatus) -> bool {
-    peer.last_heard_ms.unwrap_or(peer.canary_age_ms) < super::cost::ALIVE_MS
 }
 
 /// The identity home and the evicted Region raise these.

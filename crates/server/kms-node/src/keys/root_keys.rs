@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 use crate::{
     config::{NodeConfig, Passphrase},
     host::file_changes::{FileChanges, UnusableFiles, before_restart},
-    node::read_signing_keys,
+    keys::seed_files::read_signing_keys,
 };
 
 /// How soon a new key is noticed.

@@ -4,7 +4,7 @@
 use kms_admin::OperatorOrders;
 use kms_archive::{Archive, ArchiveError};
 use kms_audit::{AuditLog, AuditOptions, Copies, Memory, Retention, Search};
-use kms_crypto::{CryptoError, KeyPin, RecoveryKey, SigningKey};
+use kms_crypto::{KeyPin, SigningKey};
 use kms_engine::{
     clock::{Clock, SkewedClock, SystemClock},
     disturbance::Disturbances,
@@ -15,7 +15,6 @@ use kms_engine::{
 };
 use kms_http::{ApiPort, TrustedProxies};
 use kms_ops::Settings;
-use kms_os::file::read_secret;
 use kms_pki::{TlsError, api_tls::ApiTls};
 use kms_raft::{Elections, LEASE, Storage, StorageOptions, Tuning, raft_config};
 use kms_state::{RegionClock, State};
@@ -31,7 +30,6 @@ use tokio::{
     net::TcpListener,
     sync::{mpsc, watch},
 };
-use zeroize::Zeroizing;
 
 use super::{Inlets, Node, NodeError, mode};
 use crate::{
@@ -49,6 +47,7 @@ use crate::{
         key_stores::CustomKeyStores,
         root_keys::{self, KeyFiles},
         root_tokens::RootTokens,
+        seed_files::{read_recovery_key, read_signing_keys},
         tokens::Logins,
     },
     region::{
@@ -343,49 +342,6 @@ fn check_clock(config: &NodeConfig, state: &State) -> Result<(), NodeError> {
     } else {
         Ok(())
     }
-}
-
-/// A line of 64 hex digits for each key, the newest first.
-pub(crate) fn read_signing_keys(path: &Path) -> Result<SigningKeys, NodeError> {
-    let keys = read_seeds(path)?.into_iter();
-    let mut keys = keys.map(|seed| Arc::new(SigningKey::from_seed(seed)));
-    let newest = keys.next().ok_or_else(|| NodeError::SigningKey {
-        path: path.to_owned(),
-        why: "it is empty".into(),
-    })?;
-    Ok(SigningKeys::new(newest, keys.collect()))
-}
-
-/// Only a local cluster has its recovery key on its nodes.
-fn read_recovery_key(config: &NodeConfig) -> Result<Option<Arc<RecoveryKey>>, NodeError> {
-    let path = config.local.as_ref().and_then(|l| l.recovery_key.as_ref());
-    let Some(path) = path else { return Ok(None) };
-    let fail = |error: CryptoError| NodeError::SigningKey {
-        path: path.clone(),
-        why: error.to_string(),
-    };
-    let seeds = read_seeds(path)?;
-    let seed = seeds.first().ok_or_else(|| NodeError::SigningKey {
-        path: path.clone(),
-        why: "it is empty".into(),
-    })?;
-    let key = RecoveryKey::from_seed(seed).map_err(fail)?;
-    Ok(Some(Arc::new(key)))
-}
-
-fn read_seeds(path: &Path) -> Result<Vec<Zeroizing<[u8; 32]>>, NodeError> {
-    let fail = |why: String| NodeError::SigningKey {
-        path: path.to_owned(),
-        why,
-    };
-    let text = Zeroizing::new(read_secret(path).map_err(|e| fail(e.to_string()))?);
-    let seeds = text.trim().lines().map(|line| {
-        let mut seed = Zeroizing::new([0; 32]);
-        let decoded = hex::decode_to_slice(line.trim(), seed.as_mut_slice());
-        decoded.map_err(|_| fail("not 64 hex digits".into()))?;
-        Ok(seed)
-    });
-    seeds.collect()
 }
 
 /// The first certificate of a PEM file, in DER.

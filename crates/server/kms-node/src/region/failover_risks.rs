@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-use crate::admin::failover::is_heard;
+/// A Region that was heard within this time is alive.
+pub(crate) const ALIVE_MS: u64 = 5_000;
 
 /// The kinds that one Region can judge by itself.
 const KINDS: [Risk; 5] = [
@@ -57,6 +58,11 @@ impl FailoverRisks {
         }
         cached.counts.clone()
     }
+}
+
+/// A new leader has heard no peer yet, so the age of its canary counts instead.
+pub(crate) fn is_heard(peer: &PeerStatus) -> bool {
+    peer.last_heard_ms.unwrap_or(peer.canary_age_ms) < ALIVE_MS
 }
 
 fn count(state: &State, peers: &BTreeMap<Region, PeerStatus>) -> Option<Vec<(Risk, usize)>> {

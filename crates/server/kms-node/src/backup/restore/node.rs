@@ -12,8 +12,7 @@ use zeroize::Zeroizing;
 use super::{RestoreError, UnfinishedRestore, io_error, open_domain_keys, write_data_dir};
 use crate::{
     config::{NodeConfig, invitation::Invitation},
-    keys::{root_keys, root_tokens},
-    node::read_signing_keys,
+    keys::{root_keys, root_tokens, seed_files::read_signing_keys},
 };
 
 /// The first node of a restored Region.

@@ -1,5 +1,6 @@
 //! The XKS proxies of the configuration. A store names one of them, or nobody is called.
 
+use kms_archive::BoxError;
 use kms_client::Endpoint;
 use kms_engine::{group::Group, keyring::RegionKeyRing};
 use kms_ops::key_stores::{StoreFault, open_secret};
@@ -11,10 +12,7 @@ use kms_xks::{Caller, RequestMetadata, XksClient};
 use std::{path::Path, sync::Arc, time::Duration};
 use zeroize::Zeroizing;
 
-use crate::{
-    backup::BoxError,
-    config::{NodeConfig, XksEndpointConfig},
-};
+use crate::config::{NodeConfig, XksEndpointConfig};
 
 /// What AWS allows a proxy [XKS].
 const TIMEOUT_MS: u64 = 250;
