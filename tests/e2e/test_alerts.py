@@ -9,9 +9,9 @@ import pytest
 import yaml
 from harness import settings
 from harness.prometheus import program
+from reference import metrics
 
 RULES = settings.ROOT / "deploy" / "prometheus" / "alerts.yml"
-METRICS = settings.ROOT / "crates" / "server" / "kms-node" / "src" / "telemetry" / "metrics.rs"
 CALLS = "meridian_api_calls_total"
 BUCKETS = 'meridian_api_call_seconds_bucket{operation="Encrypt",le="%s"}'
 # The longest that an alert waits is a day. Values come every five minutes; `a+bxN` begins at a and grows by b.
@@ -187,4 +187,4 @@ def test_a_pending_alert_stays_while_its_node_is_down_and_ends_when_the_node_rec
 
 def test_the_rules_ask_for_metrics_that_exist():
     asked = {re.sub("_bucket$", "", name) for rule in rules() for name in re.findall(r"meridian_\w+", rule["expr"])}
-    assert asked <= set(re.findall(r'"(meridian_\w+)"', METRICS.read_text()))
+    assert asked <= set(metrics.families())

@@ -8,7 +8,8 @@ import re
 from harness import settings
 from reference.markdown import table
 
-SOURCES = settings.ROOT / "crates" / "server" / "kms-node" / "src" / "telemetry"
+SOURCES = settings.ROOT / "crates" / "server" / "kms-node" / "src"
+PAGE = settings.ROOT / "docs" / "reference" / "metrics.md"
 # A metric's name, followed by its help text as the next string literal.
 DECLARATION = re.compile(r'"(meridian_\w+)"([^"]*)"([^"]* [^"]*)"')
 INTRODUCTION = """# Metrics
@@ -31,5 +32,8 @@ def families() -> dict[str, tuple[str, str]]:
 
 
 def page() -> str:
-    rows = [(f"`{name}`", *family) for name, family in families().items()]
+    # Rows keep their places, so that moving code does not change the page. New metrics come last.
+    found = families()
+    names = dict.fromkeys([*re.findall(r"`(meridian_\w+)`", PAGE.read_text()), *found])
+    rows = [(f"`{name}`", *found[name]) for name in names if name in found]
     return f"{INTRODUCTION}\n{table(['Metric', 'Type', 'Meaning'], rows)}"

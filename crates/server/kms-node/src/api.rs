@@ -3,6 +3,7 @@
 pub(crate) mod calls;
 pub(crate) mod events;
 pub(crate) mod file_budget;
+pub(crate) mod metrics;
 pub(crate) mod service;
 pub(crate) mod stale_reads;
 pub(crate) mod unidentified;

@@ -49,7 +49,7 @@ pub use local_key::local_recipient_advice;
 pub(crate) use local_key::local_refusal_advice;
 pub(crate) use scheduled::{BackupPlan, ScheduledBackups};
 pub use signature::Authenticity;
-pub(crate) use watch::{BackupWatch, LastBackup};
+pub(crate) use watch::{BackupWatch, LastBackup, write_metrics};
 
 /// What a backup is made of, but for its own key.
 #[derive(Debug)]

@@ -7,6 +7,7 @@ pub(crate) mod denials;
 pub(crate) mod directory_watch;
 pub(crate) mod failover_risks;
 pub(crate) mod founding;
+pub(crate) mod metrics;
 pub(crate) mod peer_histories;
 pub(crate) mod readiness;
 pub(crate) mod rollback_check;

@@ -1,4 +1,4 @@
-//! Metrics and traces.
+//! The format of metrics, traces, and the alarms of background tasks. Knows no service.
 
 pub(crate) mod metrics;
 pub(crate) mod task_alarms;

@@ -9,9 +9,11 @@ use std::{
     time::Duration,
 };
 
+use crate::telemetry::metrics::{Kind, Page, whole};
+
 /// The upper bounds of the classes that durations are counted in, in seconds. A computation takes
 /// milliseconds, a change that Regions agree on as long as the way between them.
-pub(crate) const BOUNDS_S: [f64; 12] = [
+const BOUNDS_S: [f64; 12] = [
     0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0,
 ];
 
@@ -24,25 +26,21 @@ pub(crate) struct Calls {
 
 /// Those of one operation.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Figures {
+struct Figures {
     /// By error code; a success has the empty one.
-    pub(crate) outcomes: BTreeMap<&'static str, u64>,
+    outcomes: BTreeMap<&'static str, u64>,
     /// Calls that took at most as long as the bound of the same place.
-    pub(crate) within: [u64; BOUNDS_S.len()],
+    within: [u64; BOUNDS_S.len()],
     /// All calls that were timed: those that were decided.
-    pub(crate) timed: u64,
+    timed: u64,
     /// The time that they took together.
-    pub(crate) total: Duration,
+    total: Duration,
 }
 
 impl Calls {
     /// Counts a request before it can have any effect. A service's signature check has none.
     pub(crate) fn note_received(&self) {
         self.received.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(crate) fn received(&self) -> u64 {
-        self.received.load(Ordering::Relaxed)
     }
 
     /// Counts a call that was decided and recorded.
@@ -73,8 +71,52 @@ impl Calls {
         *figures.outcomes.entry(error).or_default() += 1;
     }
 
+    pub(crate) fn write_metrics(&self, page: &mut Page) {
+        let name = "meridian_requests_received_total";
+        let help = "API requests, including those that are refused or still in progress.";
+        page.family(name, Kind::Counter, help);
+        page.sample(name, &[], whole(self.received.load(Ordering::Relaxed)));
+        let operations = &self.figures();
+        let name = "meridian_api_calls_total";
+        page.family(
+            name,
+            Kind::Counter,
+            "Authenticated requests, by operation and error code; `error` is empty for successes.",
+        );
+        for (operation, figures) in operations {
+            for (error, count) in &figures.outcomes {
+                let labels = [("operation", *operation), ("error", *error)];
+                page.sample(name, &labels, whole(*count));
+            }
+        }
+        let name = "meridian_api_call_seconds";
+        page.family(
+            name,
+            Kind::Histogram,
+            "Request latency, from receiving the headers until the audit record is durable.",
+        );
+        for (operation, figures) in operations.iter().filter(|(_, figures)| figures.timed > 0) {
+            let bucket = |page: &mut Page, bound: &str, count| {
+                let labels = [("operation", *operation), ("le", bound)];
+                page.sample("meridian_api_call_seconds_bucket", &labels, whole(count));
+            };
+            for (bound, count) in BOUNDS_S.iter().zip(figures.within) {
+                bucket(page, &bound.to_string(), count);
+            }
+            bucket(page, "+Inf", figures.timed);
+            let labels = [("operation", *operation)];
+            let total = figures.total.as_secs_f64();
+            page.sample("meridian_api_call_seconds_sum", &labels, total);
+            page.sample(
+                "meridian_api_call_seconds_count",
+                &labels,
+                whole(figures.timed),
+            );
+        }
+    }
+
     /// All of them, by operation.
-    pub(crate) fn figures(&self) -> BTreeMap<&'static str, Figures> {
+    fn figures(&self) -> BTreeMap<&'static str, Figures> {
         self.operations.lock().clone()
     }
 }

@@ -29,8 +29,8 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     api::{
-        calls::Calls, stale_reads::StaleReads, unidentified::UnidentifiedRefusals,
-        web_identity::OidcIssuers,
+        calls::Calls, metrics::Metrics, stale_reads::StaleReads,
+        unidentified::UnidentifiedRefusals, web_identity::OidcIssuers,
     },
     audit::{
         change::ChangeAudit,
@@ -40,7 +40,7 @@ use crate::{
     keys::credentials::{ConfiguredCredentials, OpenedCredentials, StateCredentials},
     rates::Rates,
     region::readiness::Readiness,
-    telemetry::{metrics::Metrics, traces::Traces},
+    telemetry::traces::Traces,
 };
 use record::identity_of;
 
@@ -313,7 +313,7 @@ impl KmsService for Service {
     }
 
     fn metrics(&self) -> String {
-        self.metrics.page()
+        self.metrics.page(self)
     }
 
     fn throttle(

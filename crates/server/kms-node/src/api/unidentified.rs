@@ -10,6 +10,8 @@ use parking_lot::Mutex;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
+use crate::telemetry::metrics::{self, Page, whole};
+
 /// How often one of a kind is recorded, once the first ones were.
 const PERIOD: Duration = Duration::from_secs(30);
 /// How many of a kind are recorded before that: mistakes of an honest client are few, and all of
@@ -76,6 +78,27 @@ impl UnidentifiedRefusals {
     }
 }
 
+pub(super) fn write_metrics(page: &mut Page, tallies: &[(&'static str, Tally)]) {
+    let each = |page: &mut Page, name, help, value: fn(&Tally) -> u64| {
+        page.family(name, metrics::Kind::Counter, help);
+        for (code, tally) in tallies {
+            page.sample(name, &[("code", code)], whole(value(tally)));
+        }
+    };
+    each(
+        page,
+        "meridian_api_unidentified_refusals_total",
+        "Requests rejected before authentication, by error code.",
+        |tally| tally.refused,
+    );
+    each(
+        page,
+        "meridian_api_unidentified_refusals_left_out_total",
+        "Unauthenticated requests without an individual audit record.",
+        |tally| tally.left_out,
+    );
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -117,5 +140,25 @@ mod tests {
         refusals.take_unreported();
         let later = now + PERIOD * FIRST * 10;
         assert_eq!(recorded(&refusals, 1000, later).len(), FIRST as usize);
+    }
+
+    #[test]
+    fn unidentified_refusals_are_counted_by_code() {
+        let mut page = Page::default();
+        let tally = Tally {
+            refused: 9,
+            left_out: 2,
+        };
+        write_metrics(&mut page, &[("InvalidSignatureException", tally)]);
+        for line in [
+            "meridian_api_unidentified_refusals_total{code=\"InvalidSignatureException\"} 9",
+            "meridian_api_unidentified_refusals_left_out_total{code=\"InvalidSignatureException\"} 2",
+        ] {
+            assert!(
+                page.text.lines().any(|found| found == line),
+                "{}",
+                page.text
+            );
+        }
     }
 }

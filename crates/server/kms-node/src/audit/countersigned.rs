@@ -2,7 +2,7 @@
 //! of every other Region, which remembers them and countersigns how far the log has come. Who
 //! rewrites a log, its tree and its signatures has not been there.
 
-use crate::telemetry::task_alarms;
+use crate::telemetry::{metrics::Page, task_alarms};
 use futures::future::join_all;
 use kms_audit::{AuditLog, Growth, Memory, MemoryError};
 use kms_engine::{
@@ -36,8 +36,19 @@ pub(crate) struct Covered(Mutex<Option<Instant>>);
 impl Covered {
     /// How old the oldest record may be that no other Region remembers; none where there is no
     /// other Region, and before one has answered.
-    pub(crate) fn lag(&self) -> Option<Duration> {
+    fn lag(&self) -> Option<Duration> {
         self.lock().map(|covered| covered.elapsed())
+    }
+
+    pub(crate) fn write_metrics(&self, page: &mut Page) {
+        if let Some(lag) = self.lag() {
+            page.gauge(
+                "meridian_audit_lag_seconds",
+                "Upper bound on the age of the oldest audit record that no other Region has \
+                 countersigned.",
+                lag.as_secs_f64(),
+            );
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Instant>> {

@@ -1,7 +1,10 @@
 //! Reads the compressed audit files of this node and its copies after each start, whenever one has
 //! changed, and once a week, and tells the operator of damage.
 
-use crate::telemetry::task_alarms;
+use crate::telemetry::{
+    metrics::{Page, whole},
+    task_alarms,
+};
 use kms_audit::{AuditLog, Copies, FullFile, Scrub};
 use kms_engine::rounds::next_round;
 use kms_raft::blocking;
@@ -84,8 +87,12 @@ impl AuditScrub {
         ))
     }
 
-    pub(crate) fn damaged_count(&self) -> usize {
-        self.damaged.lock().len()
+    pub(crate) fn write_metrics(&self, page: &mut Page) {
+        page.gauge(
+            "meridian_audit_files_damaged",
+            "Damaged compressed audit files on this node, including copies.",
+            whole(self.damaged.lock().len() as u64),
+        );
     }
 
     /// This node's own last, which are read first.

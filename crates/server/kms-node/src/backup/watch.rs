@@ -5,6 +5,8 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
+use crate::telemetry::metrics::{Page, flag, whole};
+
 /// A state that no backup has for so long is a reason to look.
 const LATE_AFTER: Duration = Duration::from_secs(300);
 
@@ -224,6 +226,63 @@ impl BackupWatch {
     fn change<T>(&self, change: impl FnOnce(&mut Option<Watched>) -> T) -> T {
         change(&mut self.watched.lock())
     }
+}
+
+pub(crate) fn write_metrics(page: &mut Page, watch: Option<&BackupWatch>) {
+    page.gauge(
+        "meridian_backup_configured",
+        "1 if this node is configured to take backups when it is the leader.",
+        flag(watch.is_some()),
+    );
+    if let Some(watch) = watch {
+        backups(page, watch, Instant::now());
+    }
+}
+
+/// Only the leader makes them, and only it knows.
+fn backups(page: &mut Page, watch: &BackupWatch, now: Instant) {
+    let Some(is_overdue) = watch.is_overdue(now) else {
+        return;
+    };
+    page.gauge(
+        "meridian_backup_overdue",
+        "1 if recent changes are not backed up, or a full backup is overdue.",
+        flag(is_overdue),
+    );
+    page.gauge(
+        "meridian_backup_succeeded",
+        "1 when this leader has made a backup, and has not found it unusable since.",
+        flag(watch.last().is_some()),
+    );
+    let report = watch.report();
+    page.gauge(
+        "meridian_backup_foreign_files",
+        "Files in the backup location that belong to another history of this Region.",
+        whole(report.foreign.len() as u64),
+    );
+    page.gauge(
+        "meridian_backup_unreadable_files",
+        "Files of this Region in the backup location that are known to be unreadable or damaged.",
+        whole(report.unreadable.len() as u64),
+    );
+    let Some(last) = watch.last() else {
+        return;
+    };
+    page.gauge(
+        "meridian_backup_age_seconds",
+        "Age of the newest backed-up state.",
+        (now - last.taken).as_secs_f64(),
+    );
+    page.gauge(
+        "meridian_backup_whole_age_seconds",
+        "Age of the latest full backup.",
+        (now - last.whole_taken).as_secs_f64(),
+    );
+    page.gauge(
+        "meridian_backup_bytes",
+        "Total size of the latest full backup and its incremental backups.",
+        whole(last.bytes),
+    );
 }
 
 #[cfg(test)]

@@ -21,7 +21,10 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::host::data_dir::private_file;
+use crate::{
+    host::data_dir::private_file,
+    telemetry::metrics::{Page, whole},
+};
 
 /// The reserve of a large disk.
 const MOST_RESERVE_BYTES: u64 = 256 << 20;
@@ -121,6 +124,19 @@ impl Space {
     /// Below this, no audit record is written: those of calls under way still fit above it.
     pub(crate) fn audit_reserve_bytes(&self) -> u64 {
         self.reserve_bytes / 2
+    }
+
+    pub(crate) fn write_metrics(&self, page: &mut Page) {
+        page.gauge(
+            "meridian_disk_free_bytes",
+            "Free space on the disk of the data directory.",
+            whole(self.free_bytes()),
+        );
+        page.gauge(
+            "meridian_disk_reserve_bytes",
+            "Disk space reserved for the Raft log. Requests are rejected when less is free.",
+            whole(self.reserve_bytes()),
+        );
     }
 
     /// What an operator should know, from twice the reserve on.

@@ -28,6 +28,7 @@ use tokio::time::Instant;
 use crate::{
     config::{NodeConfig, TlsFiles},
     host::file_changes::{FileChanges, UnusableFiles, before_restart},
+    telemetry::metrics::{Kind, Page, whole},
 };
 
 /// How often the files are looked at. A renewal comes days before a certificate ends.
@@ -334,6 +335,19 @@ impl Certificates {
     /// When each of them ends.
     pub(crate) fn ends(&self) -> Vec<CertificateEnd> {
         self.ends.lock().clone()
+    }
+
+    pub(crate) fn write_metrics(&self, page: &mut Page) {
+        let name = "meridian_certificate_end_seconds";
+        page.family(
+            name,
+            Kind::Gauge,
+            "Expiry time of the node's certificates, in seconds since the epoch.",
+        );
+        for end in self.ends() {
+            let labels = [("certificate", end.purpose.name())];
+            page.sample(name, &labels, whole(end.at.as_secs()));
+        }
     }
 
     /// What an operator has to see to.

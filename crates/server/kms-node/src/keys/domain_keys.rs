@@ -1,7 +1,10 @@
 //! The Region's leader moves materials under the newest domain key, and retires those that nothing
 //! needs any more (docs/adr/0038-the-root-of-trust.md). Which materials: `kms-ops/src/rewrap.rs`.
 
-use crate::telemetry::task_alarms;
+use crate::telemetry::{
+    metrics::{Page, whole},
+    task_alarms,
+};
 use kms_engine::{entropy::OsEntropy, group::Group, keyring::RegionKeyRing, rounds::next_round};
 use kms_ops::{Env, Settings, rewrap_batch};
 use kms_state::{Command, Outcome, State};
@@ -103,6 +106,26 @@ impl Rewrapping {
             Ok(outcome) => tracing::debug!(?outcome, "a domain key is not retired"),
             Err(error) => tracing::debug!(%error, "a domain key is not retired yet"),
         }
+    }
+}
+
+pub(crate) fn write_metrics(page: &mut Page, state: &State) {
+    if let Some(version) = state.domain_versions().last() {
+        page.gauge(
+            "meridian_domain_key_version",
+            "Version of the current domain key.",
+            whole((*version).into()),
+        );
+        page.gauge(
+            "meridian_domain_key_materials_waiting",
+            "Key materials not yet rewrapped with the current domain key.",
+            whole(earlier_materials(state)),
+        );
+        page.gauge(
+            "meridian_root_keys",
+            "Root keys enrolled in the Region. Above 1 until previous ones are retired.",
+            whole(state.root_keys().len() as u64),
+        );
     }
 }
 

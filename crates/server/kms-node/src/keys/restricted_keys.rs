@@ -5,6 +5,8 @@ use kms_state::KeyAccess;
 use kms_types::{KeyId, KeyState};
 use std::collections::BTreeSet;
 
+use crate::telemetry::metrics::{Page, whole};
+
 const MAX_LISTED_KEYS: usize = 100;
 
 #[derive(Default)]
@@ -44,6 +46,19 @@ impl RestrictedKeys {
             .take(MAX_LISTED_KEYS)
             .map(KeyId::to_string)
             .collect()
+    }
+
+    pub(crate) fn write_metrics(&self, page: &mut Page) {
+        page.gauge(
+            "meridian_keys_stopped",
+            "Keys of this Region that an operator has stopped.",
+            whole(self.stopped.len() as u64),
+        );
+        page.gauge(
+            "meridian_keys_lease_expired",
+            "Enabled keys with a bound that this node refuses, because it has no recent lease.",
+            whole(self.lease_expired.len() as u64),
+        );
     }
 
     /// A stop is an operator's decision, but a missing lease is an outage.

@@ -27,8 +27,8 @@ use super::{Ending, Inlets, Node, NodeError, open::audit_retention};
 use crate::{
     admin::Admin,
     api::{
-        calls::Calls, service::Service, stale_reads::StaleReads,
-        unidentified::UnidentifiedRefusals, web_identity::OidcIssuers, xks_proxy::XksProxy,
+        metrics::Metrics, service::Service, stale_reads::StaleReads, web_identity::OidcIssuers,
+        xks_proxy::XksProxy,
     },
     audit::{
         countersigned::Countersigning, feed::AuditFeed, files::AuditFiles, mirror::AuditMirror,
@@ -37,8 +37,7 @@ use crate::{
     backup::ScheduledBackups,
     keys::{access_keys::AccessKeys, credentials::ConfiguredCredentials, domain_keys::Rewrapping},
     rates::Rates,
-    region::directory_watch::DirectoryWatch,
-    telemetry::metrics::Metrics,
+    region::{directory_watch::DirectoryWatch, metrics::RegionMetrics},
 };
 
 /// The tasks that run.
@@ -412,17 +411,14 @@ impl Node {
     }
 
     fn service(&self, region: RegionHandle, configured: Arc<ConfiguredCredentials>) -> Service {
-        let unidentified = Arc::new(UnidentifiedRefusals::default());
-        let calls = Arc::new(Calls::default());
         let metrics = Metrics {
-            failover_risks: Default::default(),
+            region: RegionMetrics {
+                group: self.group.clone(),
+                region,
+                readiness: self.readiness.clone(),
+                failover_risks: Default::default(),
+            },
             root_tokens: self.root_tokens.clone(),
-            group: self.group.clone(),
-            region,
-            readiness: self.readiness.clone(),
-            unidentified: unidentified.clone(),
-            calls: calls.clone(),
-            traces: self.traces.clone(),
             audit_scrub: self.audit_scrub.clone(),
             space: self.space.clone(),
             covered: self.covered.clone(),
@@ -457,8 +453,8 @@ impl Node {
             rates: Arc::new(Rates::new(&self.config.request_rates)),
             usage: self.usage.clone(),
             metrics: Arc::new(metrics),
-            unidentified,
-            calls,
+            unidentified: Arc::default(),
+            calls: Arc::default(),
             traces: self.traces.clone(),
         }
     }

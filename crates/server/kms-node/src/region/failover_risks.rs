@@ -35,7 +35,7 @@ struct CachedCounts {
 }
 
 impl FailoverRisks {
-    pub(crate) fn counts(
+    pub(super) fn counts(
         &self,
         state: State,
         peers: BTreeMap<Region, PeerStatus>,

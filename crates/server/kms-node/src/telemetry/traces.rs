@@ -23,8 +23,13 @@ use tokio::{
 };
 
 use self::collector::{Collector, SettingsError};
-use crate::config::TracesConfig;
-use crate::telemetry::task_alarms;
+use crate::{
+    config::TracesConfig,
+    telemetry::{
+        metrics::{Kind, Page, whole},
+        task_alarms,
+    },
+};
 
 /// Calls that wait for the collector.
 const MOST_WAITING: usize = 4096;
@@ -102,7 +107,7 @@ impl Traces {
     }
 
     /// Returns the number of spans for each outcome.
-    pub(crate) fn span_counts(&self) -> [(&'static str, u64); 4] {
+    fn span_counts(&self) -> [(&'static str, u64); 4] {
         [
             ("exported", &self.counts.exported),
             ("queue_full", &self.counts.queue_full),
@@ -110,6 +115,18 @@ impl Traces {
             ("rejected", &self.counts.rejected),
         ]
         .map(|(outcome, count)| (outcome, count.load(Relaxed)))
+    }
+
+    pub(crate) fn write_metrics(&self, page: &mut Page) {
+        let name = "meridian_trace_spans_total";
+        page.family(
+            name,
+            Kind::Counter,
+            "Sampled spans; all but `exported` are lost.",
+        );
+        for (outcome, count) in self.span_counts() {
+            page.sample(name, &[("outcome", outcome)], whole(count));
+        }
     }
 
     /// Whoever began the trace has decided whether it is kept; of others some are.

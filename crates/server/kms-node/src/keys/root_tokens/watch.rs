@@ -15,6 +15,7 @@ use crate::{
         root_keys::KeyFiles,
         tokens::{Logins, Pin, Session},
     },
+    telemetry::metrics::{Page, whole},
 };
 
 /// How soon a lost token, a mended PIN or a file that was sealed anew is noticed.
@@ -42,6 +43,14 @@ impl RootTokens {
         let outcomes = self.outcomes.lock();
         let holding = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
         holding.map(|(label, _)| label.clone()).collect()
+    }
+
+    pub(crate) fn write_metrics(&self, page: &mut Page) {
+        page.gauge(
+            "meridian_root_key_tokens_failing",
+            "Configured PKCS#11 tokens that cannot unlock the root key.",
+            whole(self.alarms().len() as u64),
+        );
     }
 
     /// One for each that does not.
