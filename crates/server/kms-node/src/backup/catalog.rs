@@ -8,10 +8,11 @@ use kms_raft::blocking;
 use kms_types::Region;
 use std::{
     collections::BTreeMap,
+    error::Error,
     io::{self, Read},
 };
 
-use crate::backup::{content, restore::RestoreError};
+use crate::backup::content;
 
 /// Maximum number of headers that are read at the same time.
 const CONCURRENT_READS: usize = 16;
@@ -136,7 +137,7 @@ impl BackupFile {
     async fn read_header(archive: Archive, stored: Stored) -> Self {
         let header = read(&archive, &stored.name, stored.bytes, |input| {
             let sealed = SealedBackup::read(input)?;
-            Ok(FileHeader {
+            Ok::<_, BackupError>(FileHeader {
                 id: sealed.id(),
                 recipients: sealed.header().keys.iter().map(|it| it.recipient).collect(),
                 base: sealed.base().copied(),
@@ -157,9 +158,9 @@ impl BackupFile {
     }
 
     /// Runs `decode` on the file's bytes, on a thread that may block.
-    pub(super) async fn read<T: Send + 'static>(
+    pub(super) async fn read<T: Send + 'static, E: Error>(
         &self,
-        decode: impl FnOnce(&mut dyn Read) -> Result<T, RestoreError> + Send + 'static,
+        decode: impl FnOnce(&mut dyn Read) -> Result<T, E> + Send + 'static,
     ) -> Result<T, FileError> {
         read(&self.archive, &self.name, self.bytes, decode).await
     }
@@ -178,17 +179,17 @@ impl BackupFile {
 /// Reads a whole file, and returns its SHA-256.
 pub(super) async fn digest(archive: &Archive, file: &Stored) -> Result<[u8; 32], FileError> {
     read(archive, &file.name, file.bytes, |input| {
-        Ok(content::digest(input).map_err(BackupError::from)?)
+        content::digest(input).map_err(BackupError::from)
     })
     .await
 }
 
 /// Runs `decode` on a file, and tells a failure of the location from a failure of the content.
-async fn read<T: Send + 'static>(
+async fn read<T: Send + 'static, E: Error>(
     archive: &Archive,
     name: &str,
     bytes: u64,
-    decode: impl FnOnce(&mut dyn Read) -> Result<T, RestoreError> + Send + 'static,
+    decode: impl FnOnce(&mut dyn Read) -> Result<T, E> + Send + 'static,
 ) -> Result<T, FileError> {
     let input = archive.read(name).await;
     let input = input.map_err(|error| match error.is_not_found() {

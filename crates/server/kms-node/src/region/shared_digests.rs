@@ -121,38 +121,84 @@ impl Differences {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::tests::Log;
-    use kms_state::{Command, Level, Phase};
-    use kms_types::{DeploymentId, Incarnation, KeyId, KeyIdKind};
+    use kms_crypto::{Commitment, VerifyingKey, WrappedMaterial};
+    use kms_state::{
+        Command, CreateKey, Directory, Level, NewMaterial, Origin, Outcome, Phase, Proposal,
+        RegionClock, RegionRole, Voter,
+    };
+    use kms_types::{DeploymentId, Incarnation, KeyId, KeyIdKind, MaterialId, ProposalId};
+
+    fn apply(state: &mut State, index: u8, command: Command) {
+        let proposal = Proposal {
+            id: ProposalId::from_random([index; 16]),
+            origin: Origin::Service { node: 1 },
+            expect: None,
+            command,
+        };
+        let outcome = state.apply(index.into(), &proposal);
+        assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
+    }
+
+    fn bootstrap() -> Command {
+        let region: Region = "us-east-1".parse().unwrap();
+        let voter = Voter {
+            incarnation: Incarnation::from_random([2; 16]),
+            verifying_key: VerifyingKey([3; 32]),
+            role: RegionRole::Data,
+        };
+        Command::Bootstrap {
+            deployment: DeploymentId::from_random([1; 16]),
+            region: region.clone(),
+            incarnation: voter.incarnation,
+            directory: Directory::first([(region, voter)].into()),
+            domain_keys: Vec::new(),
+            level: Level::NEWEST,
+            clock: RegionClock::Real,
+            identity_key: None,
+        }
+    }
+
+    fn create(key: KeyId) -> Command {
+        let material = NewMaterial {
+            id: MaterialId::from_bytes(key.bytes().repeat(2).try_into().unwrap()),
+            commitment: Commitment([1; 32]),
+            public_key: None,
+            wrapped: WrappedMaterial {
+                domain_version: 1,
+                nonce: [1; 12],
+                sealed: vec![1; 48],
+            },
+        };
+        let account = "111122223333".parse().unwrap();
+        Command::CreateKey(Box::new(CreateKey::symmetric(account, key, material)))
+    }
 
     #[test]
     fn updated_digests_equal_those_computed_from_the_start() {
-        let mut log = Log::found(
-            DeploymentId::from_random([1; 16]),
-            Incarnation::from_random([2; 16]),
-            Level::NEWEST,
-        );
+        let mut state = State::new();
+        apply(&mut state, 1, bootstrap());
         let mut earlier = State::new();
         let mut digests = Digests::new();
         for step in 0..60 {
             let key = KeyId::from_random(KeyIdKind::MultiRegion, [step % 20 * 9; 16]);
-            match log.state.committed(&key) {
-                None => log.create(key),
+            let command = match state.committed(&key) {
+                None => create(key),
                 Some(base) => {
                     let mut record = base.set_automatic_rotation(None).unwrap();
                     if step >= 50 {
                         record.phase = Phase::Destroyed;
                     }
-                    log.run(Command::CommitRecords {
+                    Command::CommitRecords {
                         records: vec![record],
-                    });
+                    }
                 }
-            }
+            };
+            apply(&mut state, step + 2, command);
             if step % 3 == 0 {
-                let next = update(digests.clone(), &earlier, &log.state);
+                let next = update(digests.clone(), &earlier, &state);
                 assert_ne!(next, digests);
-                assert_eq!(next, update(Digests::new(), &State::new(), &log.state));
-                (digests, earlier) = (next, log.state.clone());
+                assert_eq!(next, update(Digests::new(), &State::new(), &state));
+                (digests, earlier) = (next, state.clone());
             }
         }
     }
