@@ -7,15 +7,13 @@ mod received;
 
 use clap::{Args, Subcommand};
 use kms_crypto::RecoveryKey;
-use kms_node::backup::{
-    Archive, BackupName, BucketOptions, Catalog, Location, SealedBackup, Selection,
-};
+use kms_node::backup::{Archive, BackupName, BucketOptions, Catalog, Location, SealedBackup};
 use kms_os::{
     file::{read_secret, replace_private, write_private},
     say,
     system::OsEntropy,
 };
-use kms_recovery::{aws, select};
+use kms_recovery::{aws, backup::Selection, select};
 use kms_types::{Entropy, Region};
 use serde_json::{Value, json};
 use std::{

@@ -284,12 +284,12 @@ pub enum Failure {
     Backup(#[from] kms_node::backup::BackupError),
     /// A Region that cannot begin anew.
     #[error(transparent)]
-    Restore(#[from] kms_node::backup::restore::RestoreError),
+    Restore(#[from] kms_recovery::recovered::RestoreError),
     /// The same, where a command helps.
     #[error("{error}\nWhat to do: {command}")]
     RestoreAdvised {
         /// Why.
-        error: Box<kms_node::backup::restore::RestoreError>,
+        error: Box<kms_recovery::recovered::RestoreError>,
         /// To be typed as it is.
         command: String,
     },

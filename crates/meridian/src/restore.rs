@@ -2,17 +2,11 @@
 //! of its nodes (docs/operate/backup.md).
 
 use clap::Args;
-use kms_node::{
-    NodeConfig,
-    backup::{
-        Location,
-        restore::{Recovered, RestoreError},
-    },
-    config::Role,
-};
+use kms_node::{NodeConfig, backup::Location, config::Role};
 use kms_os::{say, span::Span, system::now};
 use kms_recovery::{
     RecoveryError,
+    recovered::{Recovered, RestoreError},
     request::RecoveryRequest,
     restore::{self, Destination, Restore, Restored, new_incarnation},
 };

@@ -4,12 +4,13 @@ use clap::Args;
 use futures::{StreamExt, stream};
 use kms_admin::{AdminError, BackupParts, admin_messages as messages, backup::receive};
 use kms_node::backup::{
-    About, Archive, Location, SealedBackup, local_recipient_advice,
-    manual::{EarlierBackups, ManualBackup, Pruned, encoded_position},
-    read_recipient,
+    About, Archive, Location, SealedBackup, local_recipient_advice, read_recipient,
 };
 use kms_os::{error::io_error, say, system::now};
-use kms_recovery::aws;
+use kms_recovery::{
+    aws,
+    backup::manual::{EarlierBackups, ManualBackup, Pruned, encoded_position},
+};
 use kms_types::Region;
 use meridian_local::layout::DataDir;
 use serde_json::json;

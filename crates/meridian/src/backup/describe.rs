@@ -1,6 +1,7 @@
 //! Describes backups as text and as JSON.
 
-use kms_node::backup::{About, Trigger, restore::Recovered};
+use kms_node::backup::{About, Trigger};
+use kms_recovery::recovered::Recovered;
 use kms_types::{Region, RegionMode};
 use serde_json::{Value, json};
 

@@ -3,32 +3,26 @@
 //! may open it.
 //!
 //! Deliberately absent: the form of the file (kms-backup), where it is kept (kms-archive), and what
-//! a Region does with one that it gets (`restore.rs`).
+//! a Region does with one that it gets (kms-recovery).
 
 mod catalog;
-mod chain;
-mod content;
-pub(crate) mod evidence;
-mod find;
-mod histories;
+pub mod chain;
+pub mod content;
+pub mod evidence;
 mod local_key;
-pub mod manual;
-pub mod restore;
-mod retention;
+pub mod retention;
 mod scheduled;
-pub(crate) mod signature;
+pub mod signature;
 pub mod test_ciphertext;
-#[cfg(test)]
-pub(crate) mod tests;
 mod watch;
-mod writer;
+pub mod writer;
 
 use kms_backup::{BackupId, BackupWriter, Base, Header, Provenance, SealedKey};
 use kms_crypto::{DomainKey, RecoveryPublic, backup::BackupKey};
 use kms_engine::keyring::RegionKeyRing;
 use kms_ops::KeyRing;
 use kms_raft::Applied;
-use kms_state::State;
+use kms_state::{RegionPosition, State, decode};
 use kms_types::{Entropy, RegionMode};
 use std::{
     collections::BTreeSet,
@@ -38,8 +32,6 @@ use std::{
 };
 
 pub use catalog::{BackupFile, Catalog, FileError, FileHeader};
-pub use find::{BackupSource, Selection};
-pub use histories::{History, HistorySummary, LeftOut};
 pub use kms_archive::{
     Archive, ArchiveError, AwsEnvironment, BackupName, BoxError, BucketOptions, Content, Kept,
     Location, Retention, Stored,
@@ -53,15 +45,15 @@ pub(crate) use watch::{BackupWatch, LastBackup, write_metrics};
 
 /// What a backup is made of, but for its own key.
 #[derive(Debug)]
-pub(crate) struct Source {
-    pub(crate) applied: Arc<Applied>,
-    pub(crate) about: About,
+pub struct Source {
+    pub applied: Arc<Applied>,
+    pub about: About,
     /// The state that changes are counted from, and the backup that has it; none for a whole one.
-    pub(crate) since: Option<(Arc<Applied>, Base)>,
-    pub(crate) domain_keys: Vec<Arc<DomainKey>>,
+    pub since: Option<(Arc<Applied>, Base)>,
+    pub domain_keys: Vec<Arc<DomainKey>>,
     /// Each of them can open it alone.
-    pub(crate) recipients: Arc<[RecoveryPublic]>,
-    pub(crate) signer: Option<Arc<kms_pki::TlsIdentity>>,
+    pub recipients: Arc<[RecoveryPublic]>,
+    pub signer: Option<Arc<kms_pki::TlsIdentity>>,
 }
 
 impl Source {
@@ -149,9 +141,17 @@ pub(crate) fn recipients(configured: &[RecoveryPublic], state: &State) -> Vec<Re
     configured.iter().map(current).cloned().collect()
 }
 
+/// Returns those of the encoded `positions` that the log of `state` went through.
+pub fn continued_positions(state: &State, mut positions: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    positions.retain(|bytes| {
+        decode::<RegionPosition>(bytes).is_ok_and(|position| state.has_been_at(&position))
+    });
+    positions
+}
+
 /// Why a state is not backed up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum UnfitState {
+pub enum UnfitState {
     #[error("the Region is not bootstrapped yet")]
     NotBootstrapped,
     /// Its state is outdated, and a backup would pass for the newest one.

@@ -7,7 +7,7 @@ mod backup;
 mod check;
 mod date;
 pub(crate) mod founding_ticket;
-pub(crate) mod invitation;
+pub mod invitation;
 mod key_stores;
 mod oidc;
 mod traces;
@@ -456,7 +456,7 @@ impl NodeConfig {
     }
 
     /// Returns the mode that this configuration asks for.
-    pub(crate) fn mode(&self) -> RegionMode {
+    pub fn mode(&self) -> RegionMode {
         match self.local {
             Some(_) => RegionMode::Test,
             None => RegionMode::Production,

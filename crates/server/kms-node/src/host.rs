@@ -1,6 +1,6 @@
 //! The node's data directory, disk space and changing files.
 
-pub(crate) mod data_dir;
+pub mod data_dir;
 pub(crate) mod file_changes;
 pub(crate) mod space;
 pub(crate) mod state_watch;

@@ -9,7 +9,7 @@ mod api;
 mod audit;
 pub mod backup;
 pub mod config;
-mod host;
+pub mod host;
 pub mod keys;
 mod node;
 pub mod rates;

@@ -1,6 +1,6 @@
 //! How two states of one Region are related, across recoveries.
 
-use kms_node::backup::{About, restore::Recovered};
+use kms_node::backup::About;
 use kms_state::{Key, Lifecycle, Register, RestoredKeys, SeenRole, SeenState, State};
 use kms_types::KeyId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     compare::{Difference, Extra, compare},
     digests::{digests, has_changed_twice, precaution_digest},
+    recovered::Recovered,
 };
 
 /// Records in a new incarnation's first state where it comes from, and what it leaves behind.

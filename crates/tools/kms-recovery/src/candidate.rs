@@ -1,9 +1,10 @@
 //! One state of a Region that a recovery could use, and what its directory says about others.
 
-use kms_node::backup::restore::Recovered;
 use kms_state::Directory;
 use kms_types::{Incarnation, Region};
 use std::sync::LazyLock;
+
+use crate::recovered::Recovered;
 
 /// One state of a Region.
 pub(crate) struct Candidate {

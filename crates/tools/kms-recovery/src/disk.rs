@@ -1,9 +1,6 @@
 //! Reads a surviving node without changing its disk.
 
-use kms_node::{
-    NodeConfig,
-    backup::restore::{Recovered, RestoreError},
-};
+use kms_node::NodeConfig;
 use kms_os::{error::io_error, file::private_dir};
 use kms_rootkey::FileProvider;
 use std::{
@@ -11,7 +8,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{directories, error::RecoveryError, profile::Profile};
+use crate::{
+    directories,
+    error::RecoveryError,
+    profile::Profile,
+    recovered::{Recovered, RestoreError},
+};
 
 /// These are large, and no part of the state.
 const SKIPPED: [&str; 4] = ["audit", "audit-copies", "remembered", "lost+found"];

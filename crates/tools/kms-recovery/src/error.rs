@@ -19,7 +19,7 @@ pub enum RecoveryError {
     #[error(transparent)]
     Archive(#[from] kms_node::backup::ArchiveError),
     #[error(transparent)]
-    Restore(#[from] kms_node::backup::restore::RestoreError),
+    Restore(#[from] crate::recovered::RestoreError),
     #[error("{0}")]
     Description(String),
     #[error("`{}` is not a recovery kit, or is damaged: use another copy", .0.display())]
@@ -158,10 +158,7 @@ pub enum RecoveryError {
     #[error("this output directory was planned without `{0}`: choose another --output to use it")]
     OtherOptions(String),
     #[error("cannot read a copy of `{}`", .0.display())]
-    DiskUnreadable(
-        PathBuf,
-        #[source] Box<kms_node::backup::restore::RestoreError>,
-    ),
+    DiskUnreadable(PathBuf, #[source] Box<crate::recovered::RestoreError>),
     #[error("cannot read the state of the running Region `{0}`: {1}")]
     PeerUnreadable(Region, String),
     #[error(

@@ -2,7 +2,6 @@
 
 use FindingKind::{Carried, Changed, Missing, WorksAgain};
 use kms_crypto::{RootKey, VerifyingKey};
-use kms_node::backup::restore::{Recovered, RestoreError};
 use kms_os::system::OsEntropy;
 use kms_state::{
     ControlRecord, Key, Lifecycle, MaterialStatus, RegionRole, Register, Restoration,
@@ -20,6 +19,7 @@ use std::{
 use crate::{
     compare::{Difference, Extra, policy_gain},
     merge::Sources,
+    recovered::{Recovered, RestoreError},
 };
 
 /// One exception to "everything is as it was".

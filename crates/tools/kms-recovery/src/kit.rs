@@ -11,7 +11,6 @@ use kms_admin::{
     operator::Operator,
 };
 use kms_crypto::{RecoveryKey, RecoveryPublic, SigningKey, VerifyingKey};
-use kms_node::backup::restore::Recovered;
 use kms_os::{
     error::cannot_create,
     file::{private_dir, write_private},
@@ -27,7 +26,7 @@ use kms_types::{DeploymentId, Entropy, Region};
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 use zeroize::Zeroizing;
 
-use crate::{error::RecoveryError, merge::Sources, profile::Profile};
+use crate::{error::RecoveryError, merge::Sources, profile::Profile, recovered::Recovered};
 
 /// A request with this many secrets is handled well within its time limit.
 const SECRETS_PER_REQUEST: usize = 100;

@@ -8,6 +8,7 @@
 
 mod ancestry;
 pub mod aws;
+pub mod backup;
 mod candidate;
 mod carry;
 mod choose;
@@ -25,6 +26,7 @@ mod node_files;
 pub mod plan;
 pub mod profile;
 mod rebuild;
+pub mod recovered;
 pub mod rehearsal;
 pub mod request;
 pub mod restore;

@@ -4,7 +4,6 @@
 //! whatever is regional comes from the Region's own.
 
 use kms_crypto::{KeyMaterial, RecoveryKey};
-use kms_node::backup::restore::{Recovered, apply};
 use kms_os::system::OsEntropy;
 use kms_region::{OrderAuthority, deployment_orders, stop::verify_orders};
 use kms_state::{
@@ -15,7 +14,10 @@ use kms_types::{AccountId, KeyId, MaterialId, Region};
 use std::{collections::BTreeMap, sync::Arc};
 use zeroize::Zeroizing;
 
-use crate::candidate::Candidate;
+use crate::{
+    candidate::Candidate,
+    recovered::{Recovered, apply},
+};
 
 /// Peers pull the records of one log index in one message.
 pub(crate) const RECORDS_PER_ENTRY: usize = 32;

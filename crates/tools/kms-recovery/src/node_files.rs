@@ -7,7 +7,7 @@ use kms_admin::{
     node_file::{ApiTls, Listen, Member, NodeFile, Role, RootKey, Tls},
 };
 use kms_crypto::VerifyingKey;
-use kms_node::{NodeConfig, backup::restore::Recovered};
+use kms_node::NodeConfig;
 use kms_os::{
     error::{cannot_create, io_error},
     file::{private_dir, replace_private, write_private},
@@ -30,6 +30,7 @@ use crate::{
     kit::{Kit, public},
     plan::RegionPlan,
     profile::split_address,
+    recovered::Recovered,
     toml_file,
 };
 

@@ -5,7 +5,6 @@ mod placement;
 mod text;
 
 use kms_admin::{OperatorError, is_retired, node_file::Member};
-use kms_node::backup::restore::RestoreError;
 use kms_region::OrderAuthority;
 use kms_state::{Directory, Level, RemovedVoter, RestoredKeys, State, Voter};
 use kms_types::{KeyId, Region};
@@ -23,6 +22,7 @@ use crate::{
     merge::Sources,
     profile::Profile,
     rebuild::Rebuild,
+    recovered::RestoreError,
     request::{LostRegion, RecoveryRequest},
     survey::{Survey, describe_empty},
 };

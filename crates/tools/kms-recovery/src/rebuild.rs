@@ -2,13 +2,7 @@
 
 use kms_client::sweep::counted;
 use kms_crypto::DomainKey;
-use kms_node::{
-    NodeConfig,
-    backup::{
-        restore::{Recovered, RestoreError, UnfinishedRestore, apply, write_data_dir},
-        test_ciphertext,
-    },
-};
+use kms_node::{NodeConfig, backup::test_ciphertext};
 use kms_os::system::OsEntropy;
 use kms_raft::Applied;
 use kms_region::OrderAuthority;
@@ -26,6 +20,7 @@ use crate::{
     error::RecoveryError,
     merge::{RECORDS_PER_ENTRY, Sources},
     plan::Method,
+    recovered::{Recovered, RestoreError, UnfinishedRestore, apply, write_data_dir},
 };
 
 /// The number of materials that a Region's nodes are asked to decrypt with.

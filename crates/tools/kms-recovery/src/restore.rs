@@ -5,10 +5,7 @@ mod config_file;
 mod surroundings;
 
 use kms_crypto::RecoveryKey;
-use kms_node::{
-    NodeConfig,
-    backup::restore::{Recovered, RestoreError, RestoredNode, UnfinishedRestore},
-};
+use kms_node::NodeConfig;
 use kms_os::{error::explain, system::OsEntropy, table::escape_text};
 use kms_region::OrderAuthority;
 use kms_rootkey::RootKeys;
@@ -20,8 +17,13 @@ use std::{
 };
 
 use crate::{
-    candidate::Candidate, error::RecoveryError, findings::FindingKind, plan::Plan,
-    request::RecoveryRequest, survey::Survey,
+    candidate::Candidate,
+    error::RecoveryError,
+    findings::FindingKind,
+    plan::Plan,
+    recovered::{Recovered, RestoreError, RestoredNode, UnfinishedRestore},
+    request::RecoveryRequest,
+    survey::Survey,
 };
 use config_file::ConfigFile;
 

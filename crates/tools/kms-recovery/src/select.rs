@@ -2,17 +2,20 @@
 //! share this, so that they choose alike.
 
 use kms_crypto::RecoveryKey;
-use kms_node::backup::{
-    ArchiveError, Authenticity, BackupName, BackupSource, BucketOptions, Location, Selection,
-    restore::Recovered,
-};
+use kms_node::backup::{ArchiveError, Authenticity, BackupName, BucketOptions, Location};
 use std::{
     io::{self, IsTerminal},
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use crate::{aws, error::RecoveryError, kit::Kit};
+use crate::{
+    aws,
+    backup::{BackupSource, Selection},
+    error::RecoveryError,
+    kit::Kit,
+    recovered::Recovered,
+};
 
 /// Progress is shown once the command has run for this long.
 const PROGRESS_AFTER: Duration = Duration::from_secs(1);

@@ -3,9 +3,7 @@
 use futures::future::join_all;
 use kms_admin::{OperatorError, deployment::DeploymentView, operator::NodeView};
 use kms_crypto::RecoveryKey;
-use kms_node::backup::{
-    About, BackupSource, BucketOptions, Location, Selection, restore::RestoreError,
-};
+use kms_node::backup::{About, BucketOptions, Location};
 use kms_os::{error::explain, net};
 use kms_state::Directory;
 use kms_types::{Incarnation, Region};
@@ -16,6 +14,7 @@ use std::{
 };
 
 use crate::{
+    backup::{BackupSource, Selection},
     candidate::{Candidate, Origin},
     disk,
     error::RecoveryError,
@@ -23,6 +22,7 @@ use crate::{
     kit::{Kit, public},
     merge::Sources,
     profile::Profile,
+    recovered::RestoreError,
     request::RecoveryRequest,
     select,
 };

@@ -7,7 +7,7 @@ use kms_admin::{
     deployment::{contacts, order},
 };
 use kms_crypto::Envelope;
-use kms_node::{Hex, backup::restore::Recovered};
+use kms_node::Hex;
 use kms_os::{
     error::cannot_create,
     system::{OsEntropy, now},
@@ -27,6 +27,7 @@ use crate::{
     node_files::{NewIdentity, NodeWriter},
     plan::{Plan, RegionPlan},
     profile::split_address,
+    recovered::Recovered,
 };
 
 /// A running Region sends at least two messages in this time.

@@ -12,7 +12,7 @@ use std::{
 use tokio::sync::mpsc;
 
 use super::{Admin, Reply, audited::Answer};
-use crate::backup::{self, Source, Trigger, UnfitState, manual};
+use crate::backup::{self, Source, Trigger, UnfitState};
 
 /// Content of one part.
 const PART_BYTES: usize = 1 << 20;
@@ -39,7 +39,7 @@ impl Admin {
             UnfitState::Excluded => AdminError::Refused(error.to_string()),
         })?;
         let continued_positions =
-            manual::continued_positions(&applied.state, request.earlier_positions);
+            backup::continued_positions(&applied.state, request.earlier_positions);
         let domain_keys = backup::domain_keys(&self.access_keys.keyring, &applied.state);
         let source = Source {
             signer: Some(self.certificates.tls.now()),

@@ -158,7 +158,7 @@ impl BackupFile {
     }
 
     /// Runs `decode` on the file's bytes, on a thread that may block.
-    pub(super) async fn read<T: Send + 'static, E: Error>(
+    pub async fn read<T: Send + 'static, E: Error>(
         &self,
         decode: impl FnOnce(&mut dyn Read) -> Result<T, E> + Send + 'static,
     ) -> Result<T, FileError> {
@@ -166,7 +166,7 @@ impl BackupFile {
     }
 
     /// Returns the file's directory or S3 prefix.
-    pub(super) fn location(&self) -> String {
+    pub fn location(&self) -> String {
         self.archive.location().to_string()
     }
 

@@ -17,17 +17,17 @@ use std::sync::Arc;
 /// A backup with the state that is in it. States share their structure, so that they take little
 /// memory.
 #[derive(Debug, Clone)]
-pub(super) struct Link {
-    pub(super) name: BackupName,
-    pub(super) id: BackupId,
-    pub(super) applied: Arc<Applied>,
-    pub(super) bytes: u64,
+pub struct Link {
+    pub name: BackupName,
+    pub id: BackupId,
+    pub applied: Arc<Applied>,
+    pub bytes: u64,
     /// The SHA-256 of the file as it was written.
-    pub(super) digest: [u8; 32],
+    pub digest: [u8; 32],
 }
 
 impl Link {
-    pub(super) fn base(&self) -> Base {
+    pub fn base(&self) -> Base {
         Base {
             id: self.id,
             log_index: self.applied.index,
@@ -37,7 +37,7 @@ impl Link {
 
 /// The backups that lead to the newest state.
 #[derive(Debug)]
-pub(super) struct Chain {
+pub struct Chain {
     whole: Link,
     /// Each continues the one before it.
     changes: Vec<(u64, Link)>,
@@ -48,7 +48,7 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    pub(super) fn begin(whole: Link) -> Self {
+    pub fn begin(whole: Link) -> Self {
         Self {
             whole,
             changes: Vec::new(),
@@ -57,26 +57,26 @@ impl Chain {
         }
     }
 
-    pub(super) fn whole(&self) -> &Link {
+    pub fn whole(&self) -> &Link {
         &self.whole
     }
 
-    pub(super) fn newest(&self) -> &Link {
+    pub fn newest(&self) -> &Link {
         self.changes.last().map_or(&self.whole, |(_, link)| link)
     }
 
     /// Returns the files that lead to the newest state, beginning with the whole backup.
-    pub(super) fn links(&self) -> impl Iterator<Item = &Link> {
+    pub fn links(&self) -> impl Iterator<Item = &Link> {
         std::iter::once(&self.whole).chain(self.changes.iter().map(|(_, link)| link))
     }
 
     /// Of all files that lead to the newest state.
-    pub(super) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.links().map(|link| link.bytes).sum()
     }
 
     /// What the next changes continue.
-    pub(super) fn next_base(&self) -> &Link {
+    pub fn next_base(&self) -> &Link {
         let number = self.next_base_number();
         let found = self.changes.iter().find(|(own, _)| *own == number);
         found.map_or(&self.whole, |(_, link)| link)
@@ -88,7 +88,7 @@ impl Chain {
 
     /// Adds what continues [`Self::next_base`]. What is returned nobody needs any more: the newest
     /// state and the one before it are read without it.
-    pub(super) fn push(&mut self, link: Link) -> Vec<BackupName> {
+    pub fn push(&mut self, link: Link) -> Vec<BackupName> {
         let base = self.next_base_number();
         let needless = std::mem::take(&mut self.replaced);
         let replaced = self.changes.extract_if(.., |(number, _)| *number > base);

@@ -8,17 +8,17 @@ use std::io::{self, Read, Write};
 
 use super::{BoxError, Content, Source, signature};
 
-pub(super) struct NewBackup {
-    pub(super) source: Source,
+pub struct NewBackup {
+    pub source: Source,
     written: Option<(BackupKey, BackupId)>,
     /// By what later ones continue it, once it is whole.
-    pub(super) id: Option<BackupId>,
+    pub id: Option<BackupId>,
     /// The SHA-256 of the file, once it is written.
-    pub(super) digest: [u8; 32],
+    pub digest: [u8; 32],
 }
 
 impl NewBackup {
-    pub(super) fn new(source: Source) -> Self {
+    pub fn new(source: Source) -> Self {
         Self {
             source,
             written: None,

@@ -30,7 +30,7 @@ pub(crate) async fn earlier_backup(config: &NodeConfig) -> Result<Option<String>
     .await
 }
 
-pub(super) async fn search(
+pub async fn search(
     archive: Archive,
     deployment: DeploymentId,
     region: &Region,

@@ -13,7 +13,7 @@ use super::{BackupFile, Catalog, FileError};
 /// A chain is considered only if `newest` provably continues each of its files, and each has the
 /// trigger of `newest`. `has_been_at` is [`kms_state::State::has_been_at`] of the new backup. A
 /// chain with a `damaged` file is kept, and does not count towards the retention.
-pub(super) fn expired(
+pub fn expired(
     catalog: &Catalog,
     name: &BackupName,
     newest: &About,

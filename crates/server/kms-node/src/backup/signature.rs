@@ -76,7 +76,7 @@ impl Authenticity {
 }
 
 /// Writes the signature for what `content` will write after it.
-pub(super) fn write(
+pub fn write(
     signer: &TlsIdentity,
     id: BackupId,
     content: impl Fn(&mut dyn Write) -> io::Result<()>,
@@ -92,7 +92,7 @@ pub(super) fn write(
 }
 
 /// Reads decrypted content with `read`, and checks the signature if the header names a signer.
-pub(super) fn read<T, E: From<BackupError>>(
+pub fn read<T, E: From<BackupError>>(
     input: &mut dyn Read,
     (id, about): (BackupId, &About),
     authorities_pem: &str,

@@ -23,11 +23,11 @@ pub(crate) struct LastBackup {
 
 /// Files under the Region's name that retention leaves alone and an operator should look at.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct LocationReport {
+pub struct LocationReport {
     /// Files of another deployment, incarnation or history.
-    pub(crate) foreign: Vec<String>,
+    pub foreign: Vec<String>,
     /// Files that are damaged or whose header could not be read, each with the reason.
-    pub(crate) unreadable: Vec<(String, String)>,
+    pub unreadable: Vec<(String, String)>,
 }
 
 #[derive(Debug, Clone)]

@@ -20,7 +20,7 @@ const DAMAGED: &str = "it differs from what was written";
 
 /// Why a backup was not written.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum WriteError {
+pub enum WriteError {
     #[error(transparent)]
     Unfit(#[from] UnfitState),
     /// The next backup has to be a whole one.
@@ -35,10 +35,10 @@ pub(super) enum WriteError {
 
 /// Writes whole backups and their changes to one location, and applies the retention.
 #[derive(Debug)]
-pub(super) struct ChainWriter {
+pub struct ChainWriter {
     catalog: Catalog,
-    pub(super) recipients: Arc<[RecoveryPublic]>,
-    pub(super) signer: Option<Arc<kms_pki::TlsIdentity>>,
+    pub recipients: Arc<[RecoveryPublic]>,
+    pub signer: Option<Arc<kms_pki::TlsIdentity>>,
     retention: Retention,
     mode: RegionMode,
     chain: Option<Chain>,
@@ -47,7 +47,7 @@ pub(super) struct ChainWriter {
 }
 
 impl ChainWriter {
-    pub(super) fn new(
+    pub fn new(
         archive: Archive,
         recipients: Arc<[RecoveryPublic]>,
         retention: Retention,
@@ -65,12 +65,12 @@ impl ChainWriter {
     }
 
     /// Returns the chain that the next changes continue.
-    pub(super) fn chain(&self) -> Option<&Chain> {
+    pub fn chain(&self) -> Option<&Chain> {
         self.chain.as_ref()
     }
 
     /// Begins a new chain, and then deletes the backups that have expired.
-    pub(super) async fn write_whole(
+    pub async fn write_whole(
         &mut self,
         applied: Arc<Applied>,
         domain_keys: Vec<Arc<DomainKey>>,
@@ -120,7 +120,7 @@ impl ChainWriter {
     }
 
     /// Adds the changes up to `applied` to the chain. Does nothing if there is no chain.
-    pub(super) async fn write_changes(
+    pub async fn write_changes(
         &mut self,
         applied: Arc<Applied>,
         domain_keys: Vec<Arc<DomainKey>>,
@@ -155,7 +155,7 @@ impl ChainWriter {
 
     /// Compares each file of the chain with the digest of what was written, and abandons the chain
     /// unless all match. It is kept if the location cannot be listed, as during an outage.
-    pub(super) async fn verify_chain(&mut self) -> Result<(), WriteError> {
+    pub async fn verify_chain(&mut self) -> Result<(), WriteError> {
         let Some(chain) = &self.chain else {
             return Ok(());
         };
@@ -187,7 +187,7 @@ impl ChainWriter {
     /// Looks for foreign and unreadable files. Returns `None` before the Region is bootstrapped.
     ///
     /// `current` is called after the listing, so that no manual backup is ahead of its result.
-    pub(super) async fn inspect(
+    pub async fn inspect(
         &mut self,
         region: &Region,
         current: impl FnOnce() -> Arc<Applied>,

@@ -20,7 +20,7 @@ use crate::config::NodeConfig;
 /// secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Invitation {
+pub struct Invitation {
     /// The deployment.
     pub deployment: DeploymentId,
     /// The directory that the Region comes in with.
@@ -89,12 +89,12 @@ impl Invitation {
             .collect()
     }
 
-    pub(crate) fn revoked(&self) -> BTreeMap<OperatorKey, Timestamp> {
+    pub fn revoked(&self) -> BTreeMap<OperatorKey, Timestamp> {
         self.revoked_operators.iter().map(|pair| pair.0).collect()
     }
 
     /// Reads the file.
-    pub(crate) fn read(path: &Path) -> Result<Self, InvitationError> {
+    pub fn read(path: &Path) -> Result<Self, InvitationError> {
         let io = |source| InvitationError::Io {
             path: path.to_owned(),
             source,
@@ -107,11 +107,7 @@ impl Invitation {
     }
 
     /// Refuses an invitation of another Region, incarnation or key before anything is written.
-    pub(crate) fn check(
-        &self,
-        config: &NodeConfig,
-        signing: VerifyingKey,
-    ) -> Result<(), InvitationError> {
+    pub fn check(&self, config: &NodeConfig, signing: VerifyingKey) -> Result<(), InvitationError> {
         let foreign = |what| Err(InvitationError::Foreign(what));
         if self.deployment != config.deployment {
             return foreign("deployment");

@@ -17,7 +17,7 @@ use crate::config::NodeConfig;
 
 const FILE_NAME: &str = "node.json";
 /// Exists from the moment that a restore is confirmed until its result has been checked.
-pub(crate) const RESTORE_MARKER: &str = "restore-unfinished";
+pub const RESTORE_MARKER: &str = "restore-unfinished";
 /// Only the owner may enter a directory ...
 const DIR_MODE: u32 = 0o700;
 /// ... or read a file.
@@ -127,7 +127,7 @@ pub(crate) fn check_writable(dir: &Path) -> Result<(), DataDirError> {
 
 /// Refuses a new data directory in memory. A node that already has one there still starts, since
 /// it may hold the only copy of its keys.
-pub(crate) fn check_persistent(config: &NodeConfig) -> Result<(), DataDirError> {
+pub fn check_persistent(config: &NodeConfig) -> Result<(), DataDirError> {
     let dir = &config.data_dir;
     if config.local.is_some() || config.allow_volatile_data_dir {
         return Ok(());
@@ -150,7 +150,7 @@ fn nearest_existing(path: &Path) -> &Path {
 
 /// Makes the data directory, and takes away what others may do with what is in it: log, state and
 /// audit files name keys, callers and policies.
-pub(crate) fn make_private(dir: &Path) -> Result<(), DataDirError> {
+pub fn make_private(dir: &Path) -> Result<(), DataDirError> {
     private_dir(dir)?;
     let mended = close(dir)?;
     if mended > 0 {
@@ -164,7 +164,7 @@ pub(crate) fn make_private(dir: &Path) -> Result<(), DataDirError> {
 }
 
 /// A directory that only its owner may enter, with its parents.
-pub(crate) fn private_dir(dir: &Path) -> Result<(), DataDirError> {
+pub fn private_dir(dir: &Path) -> Result<(), DataDirError> {
     let made = DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir);
     made.map_err(|source| DataDirError::Io {
         path: dir.to_owned(),
@@ -223,7 +223,7 @@ fn refuse_unfinished_restore(dir: &Path) -> Result<(), DataDirError> {
 }
 
 /// Like [`claim`], for the restore that holds the marker.
-pub(crate) fn claim_during_restore(config: &NodeConfig) -> Result<(), DataDirError> {
+pub fn claim_during_restore(config: &NodeConfig) -> Result<(), DataDirError> {
     let path = config.data_dir.join(FILE_NAME);
     let io = |source| DataDirError::Io {
         path: path.clone(),
@@ -245,7 +245,7 @@ pub(crate) fn claim_during_restore(config: &NodeConfig) -> Result<(), DataDirErr
 }
 
 /// Records the configured mode in a claimed directory.
-pub(crate) fn record_mode(config: &NodeConfig) -> Result<(), DataDirError> {
+pub fn record_mode(config: &NodeConfig) -> Result<(), DataDirError> {
     let dir = &config.data_dir;
     let owner = owner_of(dir)?;
     let mode = Some(config.mode());
@@ -257,7 +257,7 @@ pub(crate) fn record_mode(config: &NodeConfig) -> Result<(), DataDirError> {
 }
 
 /// Returns the node and the recorded mode of an existing directory.
-pub(crate) fn node_of(dir: &Path) -> Result<(NodeId, Option<RegionMode>), DataDirError> {
+pub fn node_of(dir: &Path) -> Result<(NodeId, Option<RegionMode>), DataDirError> {
     refuse_unfinished_restore(dir)?;
     owner_of(dir).map(|owner| (owner.node, owner.mode))
 }

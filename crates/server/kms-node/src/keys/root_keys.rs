@@ -33,7 +33,7 @@ pub(crate) struct KeyFiles {
 }
 
 /// The root key file as it is at the start: open, or waiting for somebody to open it.
-pub(crate) fn open_file(config: &NodeConfig) -> Result<Option<FileProvider>, RootKeyError> {
+pub fn open_file(config: &NodeConfig) -> Result<Option<FileProvider>, RootKeyError> {
     let Some(root_key) = &config.root_key else {
         return Ok(None);
     };

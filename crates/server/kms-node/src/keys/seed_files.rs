@@ -20,7 +20,7 @@ pub struct SeedFileError {
 }
 
 /// A line of 64 hex digits for each key, the newest first.
-pub(crate) fn read_signing_keys(path: &Path) -> Result<SigningKeys, SeedFileError> {
+pub fn read_signing_keys(path: &Path) -> Result<SigningKeys, SeedFileError> {
     let keys = read_seeds(path)?.into_iter();
     let mut keys = keys.map(|seed| Arc::new(SigningKey::from_seed(seed)));
     let newest = keys.next().ok_or_else(|| SeedFileError {

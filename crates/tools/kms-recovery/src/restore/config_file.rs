@@ -1,6 +1,6 @@
 //! Edits the configurations of a Region's nodes in place, keeping their comments and layout.
 
-use kms_node::{FoundingTicket, NodeConfig, backup::restore::RestoreError};
+use kms_node::{FoundingTicket, NodeConfig};
 use kms_types::{DeploymentId, Incarnation, Region};
 use serde::Deserialize;
 use std::{
@@ -9,6 +9,8 @@ use std::{
 };
 use toml::Spanned;
 use zeroize::Zeroizing;
+
+use crate::recovered::RestoreError;
 
 /// The configuration file of one node of the Region that is restored.
 pub(super) struct ConfigFile(PathBuf);

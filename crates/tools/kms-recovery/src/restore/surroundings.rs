@@ -5,7 +5,7 @@ use kms_admin::OperatorOrders;
 use kms_crypto::RecoveryKey;
 use kms_node::{
     NodeConfig,
-    backup::{About, BackupName, BackupSource, History, Location, Selection, restore::Recovered},
+    backup::{About, BackupName, Location},
     config::BackupConfig,
 };
 use kms_os::{
@@ -17,7 +17,15 @@ use kms_state::{OperatorKey, SignedOrder, TrustRoot};
 use kms_types::Region;
 use std::{sync::Arc, time::Duration};
 
-use crate::{aws, candidate::Candidate, error::RecoveryError, request::RecoveryRequest, select};
+use crate::{
+    aws,
+    backup::{BackupSource, History, Selection},
+    candidate::Candidate,
+    error::RecoveryError,
+    recovered::Recovered,
+    request::RecoveryRequest,
+    select,
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A lost bucket must not hold up a restore from elsewhere.

@@ -300,7 +300,7 @@ fn a_predecessors_unreadable_backups_are_named_if_they_go_further() {
         );
     }
     let mut sources = fork.backups();
-    sources[0].data.left_out.push(kms_node::backup::LeftOut {
+    sources[0].data.left_out.push(crate::backup::LeftOut {
         name: "later".into(),
         why: "torn".into(),
     });

@@ -1,7 +1,7 @@
 //! A fallible operator recovers again and again, from whichever backups are at hand, while the
 //! replaced deployments keep running.
 
-use kms_node::backup::{Authenticity, LeftOut};
+use kms_node::backup::Authenticity;
 use kms_types::DeploymentId;
 use rand::seq::SliceRandom;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     RecoveryError,
+    backup::LeftOut,
     candidate::{Candidate, Origin},
     plan::Plan,
     request::RecoveryRequest,

@@ -4,10 +4,7 @@ use kms_crypto::{
     DomainKey, KeyMaterial, KeyPin, RootKey, VerifyingKey, WrappedDomainKey, commitment,
     material_id,
 };
-use kms_node::backup::{
-    Authenticity, about,
-    restore::{Recovered, apply},
-};
+use kms_node::backup::{Authenticity, about};
 use kms_raft::{Applied, Peer};
 use kms_state::{
     iam::{AccessKey, AccessKeyOwner, AccessKeyStatus},
@@ -18,7 +15,10 @@ use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 use std::collections::BTreeSet;
 
 use super::model::{Content, ModelKey, Timeline};
-use crate::candidate::{Candidate, Origin};
+use crate::{
+    candidate::{Candidate, Origin},
+    recovered::{Recovered, apply},
+};
 
 const PROFILE: &str =
     r#"{"settings": {"credential": [{"access_key_id": "ROOT", "account": "111122223333"}]}}"#;

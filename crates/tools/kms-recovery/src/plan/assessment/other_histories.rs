@@ -1,7 +1,6 @@
 //! Decides for each key and denial of another history whether it is carried over or only named.
 
 use kms_crypto::sigv4::SigningSecret;
-use kms_node::backup::restore::Recovered;
 use kms_state::{Lifecycle, State};
 use kms_types::{KeyId, KeyOrigin};
 use std::collections::BTreeMap;
@@ -16,6 +15,7 @@ use crate::{
     findings::{FindingKind, Remedy},
     merge::Sources,
     plan::Method,
+    recovered::Recovered,
 };
 
 impl Assessment<'_> {

@@ -4,29 +4,35 @@ mod property;
 mod s3;
 mod signed;
 
-use super::{
+use super::*;
+use crate::recovered::{Recovered, RestoreError};
+use kms_archive::{Archive, BackupName, BucketOptions, Location, Retention};
+use kms_backup::{BackupError, Provenance, Trigger};
+use kms_crypto::{Commitment, DomainKey, RecoveryKey, VerifyingKey, WrappedMaterial};
+use kms_node::backup::{
+    Catalog, Source, UnfitState, about,
     chain::{Chain, Link},
     content::NewBackup,
+    evidence, signature,
     writer::{ChainWriter, WriteError},
-    *,
 };
-use crate::backup::restore::{Recovered, RestoreError};
-use kms_crypto::{Commitment, RecoveryKey, VerifyingKey, WrappedMaterial};
-use kms_engine::entropy::OsEntropy;
-use kms_raft::Peer;
+use kms_os::system::OsEntropy;
+use kms_raft::{Applied, Peer};
 use kms_state::{
     Command, CreateKey, Directory, LeadershipId, NewMaterial, Origin, Outcome, Proposal,
-    RegionClock, RegionRole, Voter,
+    RegionClock, RegionRole, State, Voter,
 };
-use kms_types::{DeploymentId, Incarnation, KeyId, KeyIdKind, MaterialId, ProposalId, Timestamp};
-use std::fs;
+use kms_types::{
+    DeploymentId, Incarnation, KeyId, KeyIdKind, MaterialId, ProposalId, RegionMode, Timestamp,
+};
+use std::{collections::BTreeSet, fs, io, path::Path, sync::Arc};
 use tempfile::TempDir;
 use zeroize::Zeroizing;
 
 /// The applied state of a Region, without a node around it.
 #[derive(Clone, Default)]
-pub(crate) struct Log {
-    pub(crate) state: State,
+struct Log {
+    state: State,
     index: u64,
 }
 
@@ -72,11 +78,7 @@ async fn read_newest(
 }
 
 impl Log {
-    pub(crate) fn found(
-        deployment: DeploymentId,
-        incarnation: Incarnation,
-        level: kms_state::Level,
-    ) -> Self {
+    fn found(deployment: DeploymentId, incarnation: Incarnation, level: kms_state::Level) -> Self {
         let mut log = Self::default();
         log.run(Command::Bootstrap {
             deployment,
@@ -91,7 +93,7 @@ impl Log {
         log
     }
 
-    pub(crate) fn run(&mut self, command: Command) {
+    fn run(&mut self, command: Command) {
         self.index += 1;
         let proposal = Proposal {
             id: ProposalId::from_random(u128::from(self.index).to_be_bytes()),
@@ -112,7 +114,7 @@ impl Log {
         self.create(KeyId::from_random(KeyIdKind::SingleRegion, id));
     }
 
-    pub(crate) fn create(&mut self, key: KeyId) {
+    fn create(&mut self, key: KeyId) {
         let id = *key.bytes();
         let material = NewMaterial {
             id: MaterialId::from_bytes([id, id].concat().try_into().unwrap()),

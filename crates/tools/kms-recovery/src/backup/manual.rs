@@ -5,22 +5,13 @@
 
 use kms_archive::{Archive, ArchiveError, BackupName, Content, Retention};
 use kms_backup::{About, Lineage, Trigger};
-use kms_state::{RegionPosition, State, decode, encode};
+use kms_node::backup::{Catalog, retention};
+use kms_state::{RegionPosition, encode};
 use std::num::NonZeroU32;
-
-use super::{Catalog, retention};
 
 /// Returns the position of an earlier backup, encoded for a request.
 pub fn encoded_position(about: &About) -> Option<Vec<u8>> {
     about.position().as_ref().map(encode)
-}
-
-/// Returns those of the encoded `positions` that the log of `state` went through.
-pub(crate) fn continued_positions(state: &State, mut positions: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
-    positions.retain(|bytes| {
-        decode::<RegionPosition>(bytes).is_ok_and(|position| state.has_been_at(&position))
-    });
-    positions
 }
 
 /// What a node has said about the backup that it sends.

@@ -2,6 +2,7 @@
 //! deployments and S3 errors, every state that was backed up can still be restored, or one that
 //! continues it. The model knows the ancestry of each state, and does not read headers.
 
+use kms_node::backup::continued_positions;
 use kms_state::{History, HistoryOrigin, Level, Restoration, RestoredKeys, RestoredPlace};
 use kms_types::HistoryId;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 use super::{s3::FaultyS3, *};
 use crate::backup::{
     histories,
-    manual::{EarlierBackups, ManualBackup, continued_positions},
+    manual::{EarlierBackups, ManualBackup},
 };
 
 const SEEDS: u64 = 24;

@@ -3,6 +3,7 @@
 //! A marker file is created before anything else and removed after everything else. A node refuses
 //! a directory with the marker, and a repeated restore may replace what is in it.
 
+use kms_node::host::data_dir::{self, RESTORE_MARKER};
 use kms_os::file::AtomicFile;
 use std::{
     ffi::OsStr,
@@ -13,7 +14,6 @@ use std::{
 };
 
 use super::{RestoreError, io_error};
-use crate::host::data_dir::{self, RESTORE_MARKER};
 
 /// What a restore writes. Any other entry, such as the audit log of a node that has run, is data
 /// that may still be needed.

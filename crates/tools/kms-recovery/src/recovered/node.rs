@@ -1,7 +1,11 @@
 //! The keys and the invitation of a node that is restored with its own configuration.
 
 use kms_crypto::SigningKey;
-use kms_engine::entropy::OsEntropy;
+use kms_node::{
+    config::{NodeConfig, invitation::Invitation},
+    keys::{root_keys, root_tokens, seed_files::read_signing_keys},
+};
+use kms_os::system::OsEntropy;
 use kms_raft::Applied;
 use kms_rootkey::{FileProvider, RootKeyError, RootKeyProvider, RootKeys};
 use kms_state::{RegionRole, RestoredPlace, State, Voter};
@@ -10,10 +14,6 @@ use std::{path::PathBuf, sync::Arc};
 use zeroize::Zeroizing;
 
 use super::{RestoreError, UnfinishedRestore, io_error, open_domain_keys, write_data_dir};
-use crate::{
-    config::{NodeConfig, invitation::Invitation},
-    keys::{root_keys, root_tokens, seed_files::read_signing_keys},
-};
 
 /// The first node of a restored Region.
 #[derive(Debug)]

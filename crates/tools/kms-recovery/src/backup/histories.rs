@@ -7,6 +7,7 @@
 
 use kms_backup::{About, BackupError, BackupId, Lineage, SealedBackup};
 use kms_crypto::{DomainKey, KeyPin, RecoveryKey};
+use kms_node::backup::{Authenticity, BackupFile, FileError, FileHeader, signature};
 use kms_os::error::explain;
 use kms_raft::{Applied, AppliedChanges, SnapshotError};
 use std::{
@@ -17,8 +18,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Authenticity, BackupFile, FileError, FileHeader, signature};
-use crate::backup::restore::{Recovered, RestoreError};
+use crate::recovered::{Recovered, RestoreError};
 
 /// An unusable file that may hold changes which the restored state lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,7 +8,12 @@ use kms_admin::{OperatorOrders, readmission};
 use kms_archive::ArchiveError;
 use kms_backup::{About, BackupError, Lineage};
 use kms_crypto::{CryptoError, DomainKey, KeyMaterial, KeyPin, WrappedDomainKey, material_id};
-use kms_engine::entropy::OsEntropy;
+use kms_node::{
+    backup::{self, Authenticity, FileError},
+    config::{NodeConfig, Role, invitation::InvitationError},
+    host::data_dir::{self, DataDirError},
+};
+use kms_os::system::OsEntropy;
 use kms_raft::{Applied, SnapshotError, StorageError};
 use kms_rootkey::{FileProvider, RootKeyError, RootKeyProvider, RootKeys};
 use kms_state::{Command, DirectoryError, Level, Origin, Proposal, RegionClock, State};
@@ -22,11 +27,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{
-    backup::{self, Authenticity, FileError, HistorySummary, LeftOut},
-    config::{NodeConfig, Role, invitation::InvitationError},
-    host::data_dir::{self, DataDirError},
-};
+use crate::backup::{HistorySummary, LeftOut};
 
 pub use kms_state::RestoredKeys;
 pub use node::RestoredNode;

@@ -2,15 +2,13 @@
 
 use kms_archive::{Archive, BackupName};
 use kms_crypto::RecoveryKey;
+use kms_node::backup::{BackupFile, Catalog, FileError, FileHeader};
 use kms_raft::Applied;
 use kms_types::Region;
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{
-    BackupFile, Catalog, FileError, FileHeader,
-    histories::{self, History},
-};
-use crate::backup::restore::{Recovered, RestoreError};
+use super::histories::{self, History};
+use crate::recovered::{Recovered, RestoreError};
 
 /// Maximum number of attempts while a running Region replaces the files that are being read.
 const MAX_ATTEMPTS: u32 = 5;
