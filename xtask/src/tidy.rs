@@ -67,6 +67,10 @@ fn reports() -> Result<Vec<Report>, String> {
             "the program's files form no circle",
             circles::check(&repository),
         ),
+        (
+            "the folders of a crate import in one direction",
+            circles::folder_order::check(&repository),
+        ),
         ("decision records have their parts", adr::check(&repository)),
         (
             "the operations table names every operation",

@@ -1,6 +1,7 @@
 //! No files of the program, of local clusters or of drills import each other in a circle: these
 //! three are where every new feature adds a command or a step.
 
+pub(crate) mod folder_order;
 mod mask;
 mod modules;
 mod test_items;

@@ -2,7 +2,7 @@
 //! the protocol of a proxy for another KMS that uses keys of ours.
 //!
 //! Deliberately absent: keys, and who may use them (`kms-ops/src/api/xks_proxy.rs`); tenants, rates
-//! and the audit record (`kms-node/src/xks_proxy.rs`).
+//! and the audit record (`kms-node/src/api/xks_proxy.rs`).
 
 mod client;
 mod error;

@@ -64,7 +64,11 @@ fn imports<'a>(module: &Module, code: &str, sources: &'a Sources) -> BTreeSet<&'
 }
 
 /// The file that a path leads to; none for other crates.
-fn resolve<'a>(module: &Module, path: &[String], sources: &'a Sources) -> Option<&'a Module> {
+pub(super) fn resolve<'a>(
+    module: &Module,
+    path: &[String],
+    sources: &'a Sources,
+) -> Option<&'a Module> {
     let ups = path.iter().take_while(|part| *part == "super").count();
     let (base, rest) = match path.first()?.as_str() {
         "crate" => (0, 1),
@@ -92,7 +96,7 @@ fn resolve<'a>(module: &Module, path: &[String], sources: &'a Sources) -> Option
 }
 
 /// Every path of a `use`, and those written out in the code.
-fn paths(code: &str) -> Vec<Vec<String>> {
+pub(super) fn paths(code: &str) -> Vec<Vec<String>> {
     let mut paths = Vec::new();
     let statements = code.match_indices("use ").filter_map(|(at, word)| {
         let before = code.get(..at)?.rsplit('\n').next()?.trim();
