@@ -13,8 +13,13 @@ REGION = "us-east-1"
 NODE = f"{REGION}-node-1"
 
 
-def as_on_windows(path: pathlib.Path):
-    path.write_bytes(b"\xef\xbb\xbf" + path.read_bytes().rstrip().replace(b"\n", b"\r\n") + b"\r\n")
+def as_on_windows(path: pathlib.Path, encoding: str):
+    path.write_text(f"\ufeff{path.read_text().rstrip()}\n", encoding, newline="\r\n")
+
+
+@pytest.fixture(params=["utf-8", "utf-16-le"])
+def encoding(request) -> str:
+    return request.param
 
 
 @pytest.fixture
@@ -27,9 +32,9 @@ def rotate(root_key: pathlib.Path, *opener):
     return meridian("root-key", "rotate", "--file", root_key, *opener, check=False)
 
 
-def test_a_passphrase_is_the_same_with_and_without_a_byte_order_mark_and_crlf(root_key):
+def test_a_passphrase_is_the_same_with_and_without_a_byte_order_mark_and_crlf(root_key, encoding):
     plain, marked = (write_secret(root_key.with_name(name), "correct horse\n") for name in ("plain", "marked"))
-    as_on_windows(marked)
+    as_on_windows(marked, encoding)
     clear = root_key.read_text()
     for sealed_with, opened_with in ((marked, plain), (plain, marked)):
         root_key.write_text(clear)
@@ -39,20 +44,19 @@ def test_a_passphrase_is_the_same_with_and_without_a_byte_order_mark_and_crlf(ro
     assert "wrong passphrase or shares" in rotate(root_key, "--passphrase-file", plain).stderr
 
 
-def test_shares_and_root_key_files_are_read_with_a_byte_order_mark_and_crlf(root_key):
+def test_shares_and_root_key_files_are_read_with_a_byte_order_mark_and_crlf(root_key, encoding):
     shares = [root_key.parent / "shares" / f"{number}.share" for number in (1, 2)]
-    as_on_windows(root_key)
+    as_on_windows(root_key, encoding)
     meridian("root-key", "seal", "--file", root_key, "--new-shares", "2/2", "--output", shares[0].parent)
     for path in (root_key, *shares):
-        as_on_windows(path)
+        as_on_windows(path, encoding)
     assert rotate(root_key, "--share", shares[0], "--share", shares[1]).returncode == 0
 
 
 @pytest.mark.parametrize(
     ("content", "cause"),
     [
-        pytest.param("correct horse\r\n".encode("utf-16"), "UTF-16", id="utf-16"),
-        pytest.param("correct horse\r\n".encode("utf-16-le"), "UTF-16", id="utf-16-without-mark"),
+        pytest.param("correct horse\r\n".encode("utf-16-le"), "not Unicode text", id="utf-16-without-mark"),
         pytest.param("caf\u00e9\n".encode("cp1252"), "save it as UTF-8", id="code-page"),
         pytest.param(b"\xef\xbb\xbf\r\n", "is empty", id="empty"),
         pytest.param(b"a" * (4 * 2**20 + 1), "limit of 4 MiB", id="large"),
@@ -66,17 +70,12 @@ def test_an_unusable_passphrase_seals_nothing_and_the_cause_is_named(root_key, c
     assert root_key.read_text() == before
 
 
-def test_a_key_file_in_utf_16_is_refused_by_that_name(root_key):
-    root_key.write_bytes(root_key.read_text().encode("utf-16"))
-    assert "root.key`: the text is encoded as UTF-16" in rotate(root_key).stderr
-
-
-def test_a_deployment_runs_with_a_byte_order_mark_and_crlf_in_every_key_and_certificate(binary, tmp_path):
+def test_a_deployment_runs_with_a_byte_order_mark_and_crlf_in_every_key_and_certificate(binary, tmp_path, encoding):
     machines = Machines(tmp_path / "deployment", "--region", f"{REGION}=127.0.141.1")
     for path in machines.output.rglob("*"):
         # The client of this test reads api-ca.pem.
         if path.suffix in (".key", ".pem", ".pub") and path.name != "api-ca.pem":
-            as_on_windows(path)
+            as_on_windows(path, encoding)
     authority = machines.output / "authority"
     renewed = meridian("cert", "renew", machines.output / "operator" / "operator.pem", "--ca-dir", authority, "--json")
     assert json.loads(renewed.stdout)[0]["owner"]

@@ -263,7 +263,7 @@ PARTIAL_EXPORTS = {
     "Athena": result_set(SQL_ROWS[:1]) | {"NextToken": "more"},
 }
 FORMS = {
-    **{encoding: TRAIL.encode(encoding) for encoding in ("utf-8-sig", "utf-16", "utf-16-be")},
+    **{encoding: f"\ufeff{TRAIL}".encode(encoding) for encoding in ("utf-8", "utf-16-le", "utf-16-be")},
     "gzip": gzip.compress(TRAIL.encode()),
     "JSON Lines": "\r\n".join(LINES),
     "concatenated files": "".join("\ufeff" + json.dumps({"Records": [each]}) for each in RECORDS),
@@ -305,6 +305,7 @@ def test_every_form_gives_the_report_of_a_trail_file(twin: Twin, form: str) -> N
         ("export all columns", "eventname,useridentity\nDecrypt,{}"),
         ("ZIP", b"PK\x03\x04"),
         ("empty", ""),
+        ("not Unicode text", "{}".encode("utf-16-le")),
         ("damaged", TRAIL[:100]),
     ],
 )

@@ -2,12 +2,9 @@
 //! mark.
 
 use flate2::read::MultiGzDecoder;
-use std::{
-    collections::VecDeque,
-    io::{self, BufRead, BufReader, Cursor, Read},
-};
+use kms_os::file::{EncodingError, decode_stream};
+use std::io::{self, Cursor, Read};
 
-pub(crate) const BOM: &[u8] = "\u{feff}".as_bytes();
 const GZIP: &[u8] = b"\x1f\x8b";
 /// Firehose compresses again what CloudWatch Logs has compressed.
 const MAX_GZIP_LAYERS: usize = 2;
@@ -43,13 +40,9 @@ pub(crate) fn decode<'a>(file: impl Read + 'a) -> io::Result<PeekedStream<'a>> {
             )));
         }
     }
-    stream = match stream.head() {
-        [0xff, 0xfe, ..] | [1..=127, 0, ..] => Utf16Reader::decode(stream, u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] | [0, 1..=127, ..] => Utf16Reader::decode(stream, u16::from_be_bytes)?,
-        _ => stream,
-    };
-    while stream.head().starts_with(BOM) {
-        stream.head.get_mut().drain(..BOM.len());
+    let stream = PeekedStream::new(decode_stream(stream))?;
+    if stream.head().contains(&0) {
+        return Err(EncodingError.into());
     }
     Ok(stream)
 }
@@ -75,47 +68,5 @@ impl Read for PeekedStream<'_> {
             0 => self.rest.read(buffer),
             length => Ok(length),
         }
-    }
-}
-
-/// Windows PowerShell's `>` writes UTF-16.
-struct Utf16Reader<'a> {
-    input: BufReader<PeekedStream<'a>>,
-    to_unit: fn([u8; 2]) -> u16,
-    decoded: VecDeque<u8>,
-}
-
-impl<'a> Utf16Reader<'a> {
-    fn decode(
-        input: PeekedStream<'a>,
-        to_unit: fn([u8; 2]) -> u16,
-    ) -> io::Result<PeekedStream<'a>> {
-        PeekedStream::new(Self {
-            input: BufReader::new(input),
-            to_unit,
-            decoded: VecDeque::new(),
-        })
-    }
-
-    fn next_unit(&mut self) -> io::Result<u16> {
-        let mut bytes = [0; 2];
-        self.input.read_exact(&mut bytes)?;
-        Ok((self.to_unit)(bytes))
-    }
-}
-
-impl Read for Utf16Reader<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.decoded.len() < buffer.len() && !self.input.fill_buf()?.is_empty() {
-            let first = self.next_unit()?;
-            let is_high_surrogate = matches!(first, 0xd800..=0xdbff);
-            let second = is_high_surrogate.then(|| self.next_unit()).transpose()?;
-            for character in char::decode_utf16(std::iter::once(first).chain(second)) {
-                let character = character.map_err(io::Error::other)?;
-                self.decoded
-                    .extend(character.encode_utf8(&mut [0; 4]).bytes());
-            }
-        }
-        self.decoded.read(buffer)
     }
 }

@@ -7,17 +7,15 @@ mod compare;
 mod private;
 mod read;
 mod text;
-mod text_file;
 mod write;
 
 pub use compare::has_same_bytes;
 pub use private::{private_dir, replace_private, write_private};
 pub use read::{
-    MAX_FILE_BYTES, PrivateFileError, check_secret, read, read_secret, read_secret_verbatim,
-    read_to_string,
+    MAX_FILE_BYTES, MAX_TEXT_FILE_BYTES, PrivateFileError, check_secret, read, read_secret,
+    read_secret_verbatim, read_text_file, read_to_string,
 };
-pub use text::{EncodingError, normalize, normalize_line};
-pub use text_file::{MAX_TEXT_FILE_BYTES, read_text_file};
+pub use text::{BOM, EncodingError, decode_stream, normalize, normalize_line};
 pub use write::{
     AtomicFile, create, is_stream, remove, rename, rename_new, replace, sync, sync_parent, update,
     write_output,

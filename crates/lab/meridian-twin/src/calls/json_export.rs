@@ -3,6 +3,7 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use flate2::read::GzDecoder;
 use kms_failover::json::Lenient;
+use kms_os::file::BOM;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 use std::{
@@ -11,7 +12,6 @@ use std::{
 };
 
 use super::{csv_export, sink::Sink};
-use crate::encoding::BOM;
 
 /// Members that list entries: of trails, LookupEvents, CloudWatch Logs and SQS. They may be of any
 /// size.

@@ -1,4 +1,4 @@
-//! Reads files with secrets, and files that people handle like them, such as certificates.
+//! Reads text files within a size limit, into buffers that are wiped.
 
 use std::{
     fs::File,
@@ -8,10 +8,12 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-use super::text::{EncodingError, normalize, to_str};
+use super::text::{EncodingError, decode, normalize, to_str};
 
 /// The size limit of a file: several times a system's bundle of trusted certificates.
 pub const MAX_FILE_BYTES: usize = 4 << 20;
+/// The size limit of [`read_text_file`].
+pub const MAX_TEXT_FILE_BYTES: u64 = 16 << 20;
 /// The initial buffer for a pipe, whose length is unknown. It holds any single key.
 const PIPE_BUFFER_BYTES: usize = 16 << 10;
 
@@ -44,19 +46,29 @@ pub enum PrivateFileError {
 
 /// Like [`std::fs::read`], with the size limit and [`normalize`].
 pub fn read(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
-    normalize(&read_limited(File::open(path)?)?).map_err(invalid)
+    Ok(normalize(&read_limited(
+        File::open(path)?,
+        MAX_FILE_BYTES,
+    )?)?)
 }
 
-/// Like [`read`], for a file that must be UTF-8.
+/// Like [`read`], for a file that must be Unicode.
 pub fn read_to_string(path: &Path) -> io::Result<String> {
-    to_str(&read(path)?).map(str::to_owned).map_err(invalid)
+    Ok(to_str(&read(path)?)?.to_owned())
+}
+
+/// Like [`read_to_string`], with a higher limit, for configuration, seeds, drills, policies and
+/// profiles. The text is wiped on drop, because these may hold secrets.
+pub fn read_text_file(path: impl AsRef<Path>) -> io::Result<Zeroizing<String>> {
+    let bytes = read_limited(File::open(path)?, MAX_TEXT_FILE_BYTES as usize)?;
+    Ok(to_str(&normalize(&bytes)?)?.to_owned().into())
 }
 
 /// Like [`read_to_string`], and refuses a file that other users can read.
 pub fn read_secret(path: &Path) -> Result<String, PrivateFileError> {
     let verbatim = read_secret_verbatim(path)?;
     let text = normalize(verbatim.as_bytes()).and_then(|text| to_str(&text).map(str::to_owned));
-    text.map_err(invalid).map_err(at(path))
+    text.map_err(at(path))
 }
 
 /// Like [`read_secret`], without [`normalize`]. For a passphrase or a PIN, of which a byte order
@@ -64,9 +76,10 @@ pub fn read_secret(path: &Path) -> Result<String, PrivateFileError> {
 pub fn read_secret_verbatim(path: &Path) -> Result<Zeroizing<String>, PrivateFileError> {
     let file = File::open(path).map_err(at(path))?;
     check(path, &file)?;
-    let bytes = read_limited(file).map_err(at(path))?;
-    let text = to_str(&bytes).map_err(invalid).map_err(at(path))?;
-    Ok(text.to_owned().into())
+    let bytes = read_limited(file, MAX_FILE_BYTES).map_err(at(path))?;
+    let bytes = decode(&bytes).map_err(at(path))?;
+    let text = str::from_utf8(&bytes).or(Err(EncodingError));
+    Ok(text.map_err(at(path))?.to_owned().into())
 }
 
 /// Refuses a file whose content others can read. The open file is judged, not what its path leads
@@ -75,27 +88,22 @@ pub fn check_secret(path: &Path) -> Result<(), PrivateFileError> {
     check(path, &File::open(path).map_err(at(path))?)
 }
 
-fn read_limited(file: File) -> io::Result<Zeroizing<Vec<u8>>> {
-    let length = usize::try_from(file.metadata()?.len()).unwrap_or(MAX_FILE_BYTES);
+fn read_limited(file: File, limit: usize) -> io::Result<Zeroizing<Vec<u8>>> {
+    let length = usize::try_from(file.metadata()?.len()).unwrap_or(limit);
     // Allocated once: a vector that grows leaves copies of the secret behind.
-    let capacity = length.clamp(PIPE_BUFFER_BYTES, MAX_FILE_BYTES) + 1;
+    let capacity = length.clamp(PIPE_BUFFER_BYTES, limit) + 1;
     let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
-    let mut limited = file.take(MAX_FILE_BYTES as u64 + 1);
-    if limited.read_to_end(&mut bytes)? > MAX_FILE_BYTES {
-        let why = format!("larger than the limit of {} MiB", MAX_FILE_BYTES >> 20);
+    if file.take(limit as u64 + 1).read_to_end(&mut bytes)? > limit {
+        let why = format!("the file is larger than the limit of {} MiB", limit >> 20);
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
     }
     Ok(bytes)
 }
 
-fn invalid(error: EncodingError) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, error)
-}
-
-fn at(path: &Path) -> impl Fn(io::Error) -> PrivateFileError + '_ {
+fn at<E: Into<io::Error>>(path: &Path) -> impl Fn(E) -> PrivateFileError + '_ {
     |cause| PrivateFileError::Io {
         path: path.to_owned(),
-        cause,
+        cause: cause.into(),
     }
 }
 
@@ -131,6 +139,8 @@ mod tests {
     fn an_endless_file_is_refused_with_the_limit() {
         let refused = read_secret(Path::new("/dev/zero")).unwrap_err().to_string();
         assert!(refused.contains("limit of 4 MiB"), "{refused}");
+        let refused = read_text_file("/dev/zero").unwrap_err().to_string();
+        assert!(refused.contains("limit of 16 MiB"), "{refused}");
     }
 
     #[test]

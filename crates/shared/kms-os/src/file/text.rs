@@ -1,44 +1,44 @@
-//! Removes what editors add to a text file without showing it.
+//! Turns bytes into text: UTF-8, or UTF-16 with a byte order mark.
+//!
+//! Buffers are allocated once, because a vector that grows leaves copies of a secret behind.
 
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
+use encoding_rs_io::DecodeReaderBytesBuilder;
+use std::io::{self, Read};
 use zeroize::Zeroizing;
 
-const BOM: &[u8] = "\u{feff}".as_bytes();
+/// The byte order mark in UTF-8.
+pub const BOM: &[u8] = "\u{feff}".as_bytes();
 
-/// The content of a file is not in a supported encoding.
+/// The content is in a legacy code page, in UTF-16 without a byte order mark, or binary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum EncodingError {
-    /// What Windows PowerShell's `>` and Notepad's "Unicode" write.
-    #[error("the text is encoded as UTF-16; save it as UTF-8")]
-    Utf16,
-    /// A legacy code page, or binary data.
-    #[error("the text is not valid UTF-8; save it as UTF-8")]
-    NotUtf8,
+#[error("it is not Unicode text (UTF-8, or UTF-16 with a byte order mark); save it as UTF-8")]
+pub struct EncodingError;
+
+impl From<EncodingError> for io::Error {
+    fn from(error: EncodingError) -> Self {
+        Self::new(io::ErrorKind::InvalidData, error)
+    }
 }
 
-/// Returns `bytes` with every line ending (CRLF or CR) as LF, and without byte order marks.
+/// Decodes UTF-16, turns every line ending (CRLF or CR) into LF, and removes byte order marks.
 ///
-/// A mark is removed at the start of every line, because PEM files are often concatenated. The
-/// text need not be UTF-8: comments in a bundle of certificates may be in any encoding.
+/// A mark is removed at the start of every line, because PEM files are often concatenated. Invalid
+/// UTF-8 passes unchanged: comments in a bundle of certificates may be in any encoding.
 pub fn normalize(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, EncodingError> {
-    if is_utf16(bytes) {
-        return Err(EncodingError::Utf16);
-    }
-    // Allocated once: a vector that grows leaves copies of the secret behind.
-    let mut text = Zeroizing::new(Vec::with_capacity(bytes.len()));
-    let mut rest = bytes;
-    while let Some((&byte, after)) = rest.split_first() {
-        let starts_line = matches!(text.last(), None | Some(b'\n'));
-        rest = match rest.strip_prefix(BOM) {
-            Some(after_mark) if starts_line => after_mark,
-            _ if byte == b'\r' => {
-                text.push(b'\n');
-                after.strip_prefix(b"\n").unwrap_or(after)
-            }
-            _ => {
-                text.push(byte);
-                after
-            }
-        };
+    let decoded = decode(bytes)?;
+    let mut text = Zeroizing::new(Vec::with_capacity(decoded.len()));
+    let mut lines = decoded
+        .split_inclusive(|byte| matches!(byte, b'\r' | b'\n'))
+        .peekable();
+    while let Some(mut line) = lines.next() {
+        while let Some(rest) = line.strip_prefix(BOM) {
+            line = rest;
+        }
+        text.extend_from_slice(line.strip_suffix(b"\r").unwrap_or(line));
+        if line.ends_with(b"\r") && lines.peek().is_none_or(|next| *next != b"\n") {
+            text.push(b'\n');
+        }
     }
     Ok(text)
 }
@@ -50,32 +50,89 @@ pub fn normalize_line(text: &str) -> Result<Zeroizing<String>, EncodingError> {
     Ok(to_str(&text)?.trim_end_matches('\n').to_owned().into())
 }
 
-pub(crate) fn to_str(bytes: &[u8]) -> Result<&str, EncodingError> {
-    std::str::from_utf8(bytes).map_err(|_| match is_utf16(bytes) {
-        true => EncodingError::Utf16,
-        false => EncodingError::NotUtf8,
-    })
+/// Decodes a stream that holds no secret, and removes its byte order mark.
+pub fn decode_stream(stream: impl Read) -> impl Read {
+    DecodeReaderBytesBuilder::new()
+        .utf8_passthru(true)
+        .strip_bom(true)
+        .build(stream)
 }
 
-/// Recognizes UTF-16 by its byte order mark, or by two leading ASCII characters.
-fn is_utf16(bytes: &[u8]) -> bool {
-    matches!(
-        bytes,
-        [0xff, 0xfe, ..]
-            | [0xfe, 0xff, ..]
-            | [1..=127, 0, 1..=127, 0, ..]
-            | [0, 1..=127, 0, 1..=127, ..]
-    )
+/// Converts UTF-16 to UTF-8, and copies anything else.
+pub(super) fn decode(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, EncodingError> {
+    let mut decoder = match Encoding::for_bom(bytes) {
+        Some((encoding, _)) if encoding != UTF_8 => encoding.new_decoder_with_bom_removal(),
+        _ => return Ok(bytes.to_vec().into()),
+    };
+    let capacity = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+    let mut text = Zeroizing::new(vec![0; capacity.ok_or(EncodingError)?]);
+    let (result, _, length) = decoder.decode_to_utf8_without_replacement(bytes, &mut text, true);
+    text.truncate(length);
+    (result == DecoderResult::InputEmpty)
+        .then_some(text)
+        .ok_or(EncodingError)
+}
+
+/// Also refuses NUL, without which UTF-16 that lacks its mark would pass as UTF-8.
+pub(super) fn to_str(bytes: &[u8]) -> Result<&str, EncodingError> {
+    let text = str::from_utf8(bytes).ok();
+    text.filter(|text| !text.contains('\0'))
+        .ok_or(EncodingError)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn encodings(text: &str) -> [Vec<u8>; 3] {
+        let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
+        [
+            text.into(),
+            utf16(u16::to_le_bytes),
+            utf16(u16::to_be_bytes),
+        ]
+    }
+
     #[test]
-    fn byte_order_marks_and_line_endings_make_no_difference() {
-        for text in ["a\nb\n", "a\r\nb\r\n", "a\rb\r", "\u{feff}a\r\n\u{feff}b\n"] {
-            assert_eq!(*normalize(text.as_bytes()).unwrap(), b"a\nb\n", "{text:?}");
+    fn encodings_marks_and_line_endings_make_no_difference() {
+        for text in [
+            "ä\n\n🔑\n",
+            "ä\r\n\r\n🔑\r\n",
+            "ä\r\r🔑\r",
+            "\u{feff}ä\n\r\n\u{feff}🔑\n",
+        ] {
+            for bytes in encodings(&format!("\u{feff}{text}")) {
+                assert_eq!(
+                    to_str(&normalize(&bytes).unwrap()),
+                    Ok("ä\n\n🔑\n"),
+                    "{bytes:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_stream_is_decoded_across_its_buffers() {
+        let text = "a🔑".repeat(10_000);
+        for bytes in encodings(&format!("\u{feff}{text}")) {
+            assert_eq!(io::read_to_string(decode_stream(&*bytes)).unwrap(), text);
+        }
+    }
+
+    #[test]
+    fn other_encodings_are_refused_except_in_comments() {
+        assert_eq!(
+            *normalize(b"\xef\xbb\xbf# caf\xe9\r\n").unwrap(),
+            b"# caf\xe9\n"
+        );
+        for bytes in [
+            &b"caf\xe9"[..],
+            b"a\0b\0",
+            b"\xff\xfea",
+            b"\xff\xfe\0\xd8a\0",
+        ] {
+            let text = normalize(bytes).and_then(|text| to_str(&text).map(str::to_owned));
+            assert_eq!(text, Err(EncodingError), "{bytes:?}");
         }
     }
 
@@ -83,16 +140,6 @@ mod tests {
     fn a_line_keeps_its_spaces() {
         for text in [" a b ", " a b \n\n", "\u{feff} a b \r\n", " a b \r"] {
             assert_eq!(*normalize_line(text).unwrap(), " a b ", "{text:?}");
-        }
-    }
-
-    #[test]
-    fn utf_16_is_recognized_with_and_without_a_byte_order_mark() {
-        for text in ["\u{feff}secret", "secret"] {
-            for encode in [u16::to_le_bytes, u16::to_be_bytes] {
-                let bytes: Vec<u8> = text.encode_utf16().flat_map(encode).collect();
-                assert_eq!(normalize(&bytes).err(), Some(EncodingError::Utf16));
-            }
         }
     }
 }
