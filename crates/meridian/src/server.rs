@@ -15,10 +15,13 @@ use kms_node::{
     rates::RateMode,
     run_node,
 };
-use kms_os::{platform, stdin::stdin_ended};
+use kms_os::{
+    platform,
+    signal::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ, Signals},
+    stdin::stdin_ended,
+};
 use kms_recovery::{kit::public, profile::Profile, toml_file};
 use kms_rootkey::FileProvider;
-use rustix::process::Signal;
 use std::{
     error::Error,
     io::{self, IsTerminal},
@@ -26,7 +29,6 @@ use std::{
     num::NonZeroU32,
     path::{Path, PathBuf},
 };
-use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
 use crate::{
@@ -232,14 +234,15 @@ pub async fn run(
     platform::raise_open_file_limit(65_536);
     // A file that may not grow is an error of the write, as a full disk is, and not the end of the
     // process by SIGXFSZ.
-    let _caught = signal(SignalKind::from_raw(Signal::XFSZ.as_raw()))?;
+    Signals::catch(&[SIGXFSZ])?;
     if !args.second_start {
         second_start::after_damaged_state(config.data_dir.clone());
     }
     let (disturbances, input_ended) =
         input(&config, args.stop_on_stdin_eof, args.disturbance.as_deref())?;
     let reload = move || reload(&args, &levels);
-    let stop = stop_requested(input_ended, reload)?;
+    let signals = Signals::catch(&[SIGINT, SIGTERM, SIGHUP])?;
+    let stop = stop_requested(signals, input_ended, reload);
     let ended = run_node(config, disturbances, Box::pin(stop)).await;
     if !logging::flush()
         && let Err(error) = &ended
@@ -451,29 +454,24 @@ fn reload(args: &ServerArgs, levels: &LogLevels) {
     }
 }
 
-/// Completes when the node should stop. Signals are caught from the moment this returns.
-fn stop_requested(
-    input_ended: BoxFuture<'static, ()>,
-    reload: impl Fn() + Send + 'static,
-) -> Result<impl Future<Output = ()>, std::io::Error> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut hangup = signal(SignalKind::hangup())?;
-    Ok(async move {
-        let reloads = async {
-            // A service manager asks to reload by it, and a terminal that closes sends it.
-            while hangup.recv().await.is_some() {
-                reload();
-            }
-            std::future::pending::<()>().await;
-        };
+/// Completes when the node should stop.
+async fn stop_requested(
+    mut signals: Signals,
+    mut input_ended: BoxFuture<'static, ()>,
+    reload: impl Fn(),
+) {
+    let reason = loop {
         tokio::select! {
-            _ = terminate.recv() => tracing::info!("SIGTERM: stopping"),
-            _ = interrupt.recv() => tracing::info!("interrupt: stopping"),
-            () = input_ended => tracing::info!("standard input ended: stopping"),
-            () = reloads => {}
+            signal = signals.recv() => match signal {
+                // A service manager asks to reload by it, and a terminal that closes sends it.
+                SIGHUP => reload(),
+                SIGTERM => break "SIGTERM",
+                _ => break "interrupt",
+            },
+            () = &mut input_ended => break "standard input ended",
         }
-    })
+    };
+    tracing::info!("{reason}: stopping");
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ mod trace;
 mod weakness;
 
 use futures::future::LocalBoxFuture;
-use kms_os::{error::explain, interrupt::Interrupt, say, table::escape_text};
+use kms_os::{error::explain, say, signal::Interrupt, table::escape_text};
 use meridian_report::Verdict;
 use std::{
     io::{self, Write},

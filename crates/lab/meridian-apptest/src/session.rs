@@ -1,7 +1,7 @@
 //! One test: protects the user's files, shares the runs among the jobs, and cleans up.
 
 use futures::future::{join_all, try_join_all};
-use kms_os::{error::explain, interrupt::Interrupt};
+use kms_os::{error::explain, signal::Interrupt};
 use kms_types::Region;
 use meridian_local::spec::ClusterSpec;
 use meridian_runner::{Workspace, mirror::remove_tree};

@@ -149,7 +149,7 @@ async fn unless_interrupted<T>(
 ) -> Result<T, Error> {
     tokio::select! {
         measured = measure => measured,
-        _ = tokio::signal::ctrl_c() => Err(Error::Interrupted),
+        () = kms_os::signal::stop_requested() => Err(Error::Interrupted),
     }
 }
 

@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     error::{Error, broken},
     http_load::{Case, measure},
+    unless_interrupted,
 };
 use figures::{Figures, Row};
 use plan::Plan;
@@ -72,10 +73,7 @@ pub(super) async fn run(args: &OperationsArgs) -> Result<(), Error> {
         &CancellationToken::new(),
     )
     .await?;
-    let measured = tokio::select! {
-        measured = all(args, &plans, &environment, &region) => measured,
-        _ = tokio::signal::ctrl_c() => Err(Error::Interrupted),
-    };
+    let measured = unless_interrupted(all(args, &plans, &environment, &region)).await;
     // In any case, and only then a failure is passed on: no cluster is left running.
     environment.close(false).await?;
     let figures = measured?;

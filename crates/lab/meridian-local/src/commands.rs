@@ -14,7 +14,6 @@ mod processes;
 mod regions;
 mod seen_calls;
 mod serving;
-mod signals;
 mod snapshot;
 mod status;
 mod status_text;

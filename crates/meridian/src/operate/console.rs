@@ -7,7 +7,7 @@ use kms_client::AwsEnvironment;
 use kms_os::{
     error::{explain, io_error},
     say,
-    stop::stop_requested,
+    signal::stop_requested,
     system::{OsEntropy, now},
 };
 use kms_types::{Entropy, Region};

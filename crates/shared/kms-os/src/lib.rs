@@ -6,15 +6,14 @@
 pub mod build_info;
 pub mod error;
 pub mod file;
-pub mod interrupt;
 pub mod net;
 pub mod platform;
 pub mod say;
+pub mod signal;
 pub mod slots;
 pub mod span;
 pub mod staleness;
 pub mod stdin;
-pub mod stop;
 pub mod system;
 pub mod table;
 pub mod write_monitor;

@@ -4,7 +4,10 @@
 //! of a throwaway authority, and have neither a backup location nor this process's environment.
 
 use futures::future::select_all;
-use kms_os::error::io_error;
+use kms_os::{
+    error::io_error,
+    signal::{SIGHUP, SIGINT, SIGTERM, Signals},
+};
 use std::{
     collections::BTreeSet,
     fs::{self, File},
@@ -13,10 +16,7 @@ use std::{
     process::Stdio,
     time::{Duration, Instant},
 };
-use tokio::{
-    process::{Child, Command},
-    signal::unix::{SignalKind, signal},
-};
+use tokio::process::{Child, Command};
 use zeroize::Zeroizing;
 
 use crate::{
@@ -86,13 +86,7 @@ pub async fn run(
     plan.authorities.clear();
 
     // The directory holds every key, so it is also deleted when the rehearsal is interrupted.
-    let kinds = [
-        SignalKind::interrupt(),
-        SignalKind::terminate(),
-        SignalKind::hangup(),
-    ];
-    let signals: Result<Vec<_>, _> = kinds.into_iter().map(signal).collect();
-    let mut signals = signals.map_err(kms_os::error::cannot_create("a signal handler"))?;
+    let mut signals = Signals::catch(&[SIGINT, SIGTERM, SIGHUP])?;
     let dir = tempfile::TempDir::with_prefix_in(PREFIX, &parent);
     let dir = dir.map_err(io_error("write to", &parent))?;
     let _cleaner =
@@ -122,11 +116,10 @@ pub async fn run(
             unchecked: Vec::new(),
         })
     };
-    let interrupted = select_all(signals.iter_mut().map(|it| Box::pin(it.recv())));
     let found = tokio::select! {
         found = verify::run(&kit, &journal, limit, QUIET_FOR) => found,
         (exit, ..) = select_all(ends.map(Box::pin)) => failed(exit),
-        _ = interrupted => failed("it was interrupted".into()),
+        _ = signals.recv() => failed("it was interrupted".into()),
     };
     let total = began.elapsed();
     for (_, node) in &mut nodes {

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use kms_client::{AwsEnvironment, Credentials, Endpoint, service::KMS};
-use kms_os::{say, stop::stop_requested};
+use kms_os::{say, signal::stop_requested};
 use kms_types::Region;
 use std::{collections::BTreeMap, net::SocketAddr};
 use tokio::net::{TcpListener, lookup_host};

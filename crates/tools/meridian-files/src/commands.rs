@@ -2,7 +2,7 @@
 
 use clap::Args;
 use kms_client::{AwsEnvironment, read_endpoint};
-use kms_os::{interrupt::Interrupt, span::Span, system::OsEntropy};
+use kms_os::{signal::Interrupt, span::Span, system::OsEntropy};
 use kms_types::Entropy;
 use std::{
     collections::BTreeMap,

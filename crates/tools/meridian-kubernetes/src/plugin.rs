@@ -3,7 +3,7 @@
 use clap::Args;
 use futures::stream::poll_fn;
 use kms_client::AwsEnvironment;
-use kms_os::{file::private_dir, say, stop::stop_requested};
+use kms_os::{file::private_dir, say, signal::stop_requested};
 use std::{
     fs, io,
     os::unix::fs::FileTypeExt,

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use kms_client::AwsEnvironment;
-use kms_os::{say, span::Span, stop::stop_requested, system::now, table::escape_text};
+use kms_os::{say, signal::stop_requested, span::Span, system::now, table::escape_text};
 use serde_json::json;
 use std::{path::PathBuf, time::Duration};
 use tokio::{sync::mpsc, time::sleep};

@@ -1,7 +1,12 @@
 //! `meridian local emulate`: a drop-in with the conventions of LocalStack and local-kms.
 
 use clap::Args;
-use kms_os::{platform::mounts::mount_points, say, say_err, system::OsEntropy};
+use kms_os::{
+    platform::mounts::mount_points,
+    say, say_err,
+    signal::{SIGHUP, SIGINT, SIGTERM, Signals},
+    system::OsEntropy,
+};
 use kms_types::{AccountId, Region};
 use meridian_runner::Environment;
 use meridian_services::{Leniency, Placeholders};
@@ -13,11 +18,7 @@ use std::{
 };
 use walkdir::WalkDir;
 
-use super::{
-    flags::DATA_DIR_VARIABLE,
-    serving::warn_if_trusting,
-    signals::{Hangup, Signals},
-};
+use super::{flags::DATA_DIR_VARIABLE, serving::warn_if_trusting};
 use crate::{
     control_api::{self, Access},
     conventions::{
@@ -99,7 +100,7 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
     if args.check {
         return check(&plan, address).await;
     }
-    let mut signals = Signals::new(Hangup::Stops)?;
+    let mut signals = Signals::catch(&[SIGINT, SIGTERM, SIGHUP])?;
     Access::chosen_token()?;
     check_ports(&plan, address)?;
     plan.warnings.extend(skipped_scripts(init_dir, &found));
@@ -168,13 +169,13 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
     let mut running = None;
     let result = tokio::select! {
     result = serve(&plan, &hooks, (&dir, cluster), unfinished, &mut running) => result,
-    () = signals.any() => Ok(()),
+    _ = signals.recv() => Ok(()),
     };
     if let Some(running) = running {
         // A second signal ends a hook that hangs.
         tokio::select! {
         () = hooks.run(HookStage::Shutdown) => {}
-        () = signals.any() => {}
+        _ = signals.recv() => {}
         }
         running.kill().await;
     }

@@ -3,7 +3,12 @@
 
 use clap::Args;
 use kms_admin::node_file::Role;
-use kms_os::{file::private_dir, say, stdin::stdin_ended};
+use kms_os::{
+    file::private_dir,
+    say,
+    signal::{SIGHUP, SIGINT, SIGTERM, Signals},
+    stdin::stdin_ended,
+};
 use kms_types::{AccountId, NodeId, Region};
 use meridian_runner::own_program;
 use serde_json::json;
@@ -20,7 +25,6 @@ use crate::{
         interfaces::InterfaceArgs,
         latency::{self, LatencyArgs},
         serving::{self, ServingArgs},
-        signals::{Hangup, Signals},
         view::{self, Changes},
     },
     console_address, control,
@@ -329,7 +333,7 @@ async fn start(
 /// Runs until a signal or `down`, then leaves nothing running.
 async fn foreground(dir: &DataDir, cluster: Cluster, age: Age, args: &UpArgs) -> Result<(), Error> {
     // Before the first node starts, so that an early Ctrl-C stops nodes in order as well.
-    let mut signals = Signals::new(Hangup::Stops)?;
+    let mut signals = Signals::catch(&[SIGINT, SIGTERM, SIGHUP])?;
     let running = start(
         dir,
         cluster,
@@ -346,7 +350,7 @@ async fn foreground(dir: &DataDir, cluster: Cluster, age: Age, args: &UpArgs) ->
     let stopping = running.stopping();
     let result = tokio::select! {
         result = serve_and_show(&running, age, args) => result,
-        () = signals.any() => Ok(()),
+        _ = signals.recv() => Ok(()),
         () = stopping.cancelled() => Ok(()),
         () = stdin_ended(), if args.stop_on_stdin_eof => Ok(()),
     };
@@ -544,7 +548,9 @@ pub(super) async fn supervise(args: &SuperviseArgs) -> Result<(), Error> {
     // Fails only for a process that already leads a session or group, which then needs none.
     let _ = rustix::process::setsid();
     let dir = args.dir.data_dir()?;
-    let mut signals = Signals::new(Hangup::Ignored)?;
+    // A terminal that closes must not end what was detached from it.
+    Signals::catch(&[SIGHUP])?;
+    let mut signals = Signals::catch(&[SIGINT, SIGTERM])?;
     let restart = if args.restart {
         Restart::Backoff
     } else {
@@ -556,7 +562,7 @@ pub(super) async fn supervise(args: &SuperviseArgs) -> Result<(), Error> {
     let _interfaces = args.interfaces.start(&dir, &running.cluster)?;
     let stopping = running.stopping();
     tokio::select! {
-        () = signals.any() => {}
+        _ = signals.recv() => {}
         () = stopping.cancelled() => {}
     }
     release_at_exit(running.stop().await);
