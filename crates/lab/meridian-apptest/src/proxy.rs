@@ -14,7 +14,7 @@ use hyper_util::{
     server::conn::auto,
 };
 use kms_client::Endpoint;
-use kms_os::{error::FileError, staleness};
+use kms_os::{error::FileError, slots::Slots, staleness};
 use kms_types::{Region, limits::MAX_REQUEST_BYTES};
 use meridian_local::{
     call_fault::{InjectedError, befall},
@@ -33,7 +33,6 @@ use std::{
     net::Ipv4Addr,
     path::Path,
     sync::{Arc, OnceLock},
-    time::Duration,
 };
 use tokio::{net::TcpListener, task::JoinSet};
 
@@ -163,23 +162,18 @@ impl Proxy {
 }
 
 async fn accept(listener: TcpListener, shared: Arc<Shared>) {
-    let mut connections = JoinSet::new();
-    loop {
-        while connections.try_join_next().is_some() {}
-        let Ok((stream, _)) = listener.accept().await else {
-            // Usually for lack of file descriptors, which ending connections will free.
-            tokio::time::sleep(Duration::from_millis(50)).await;
-            continue;
-        };
+    let serving = Slots::unlimited().serve(listener, |stream, _, slot| {
+        // A connection closed to make room would be a fault that the test has not ordered.
+        slot.verified();
         let shared = shared.clone();
-        connections.spawn(async move {
-            let _ = stream.set_nodelay(true);
+        async move {
             let service = service_fn(|request| shared.clone().handle(request));
             let server = auto::Builder::new(TokioExecutor::new());
             // The error of a lost response ends up here, and closes the connection.
-            let _ = server.serve_connection(TokioIo::new(stream), service).await;
-        });
-    }
+            server.serve_connection(TokioIo::new(stream), service).await
+        }
+    });
+    serving.await;
 }
 
 impl Shared {

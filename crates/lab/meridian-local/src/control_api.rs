@@ -16,12 +16,7 @@ use kms_os::slots::{Slot, Slots};
 use meridian_runner::own_program;
 use serde_json::json;
 use std::{convert::Infallible, net::SocketAddr, process::Stdio, sync::Arc, time::Duration};
-use tokio::{
-    net::{TcpListener, TcpStream},
-    process::Command,
-    task::JoinSet,
-    time::timeout,
-};
+use tokio::{net::TcpStream, process::Command, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 pub use access::{Access, TOKEN_VARIABLE};
@@ -55,21 +50,13 @@ pub fn start(dir: &DataDir, address: SocketAddr) -> Result<AbortOnDropHandle<()>
         dir: dir.clone(),
         access,
     });
-    Ok(AbortOnDropHandle::new(tokio::spawn(api.accept(listener))))
+    let handle = move |stream, _, slot| api.clone().serve(stream, slot);
+    let serving = Slots::new(MAX_CONNECTIONS).serve(listener, handle);
+    Ok(AbortOnDropHandle::new(tokio::spawn(serving)))
 }
 
 impl Api {
-    async fn accept(self: Arc<Self>, listener: TcpListener) {
-        let slots = Slots::new(MAX_CONNECTIONS);
-        let mut connections = JoinSet::new();
-        loop {
-            let (stream, _, slot) = slots.accept(&listener).await;
-            connections.spawn(self.clone().serve(stream, slot));
-            while connections.try_join_next().is_some() {}
-        }
-    }
-
-    async fn serve(self: Arc<Self>, stream: TcpStream, slot: Slot) {
+    async fn serve(self: Arc<Self>, stream: TcpStream, slot: Arc<Slot>) -> hyper::Result<()> {
         let service = service_fn(|request| async {
             let response = self.handle(request, &slot).await;
             Ok::<_, Infallible>(response.unwrap_or_else(Rejection::into_response))
@@ -80,10 +67,7 @@ impl Api {
             .timer(TokioTimer::new())
             .header_read_timeout(READ_TIMEOUT)
             .keep_alive(false);
-        tokio::select! {
-            _ = server.serve_connection(TokioIo::new(stream), service) => {}
-            () = slot.closed() => {}
-        }
+        server.serve_connection(TokioIo::new(stream), service).await
     }
 
     async fn handle(

@@ -42,10 +42,7 @@ use std::{
     net::SocketAddr,
     sync::{Arc, OnceLock},
 };
-use tokio::{
-    net::{TcpListener, TcpStream},
-    task::JoinSet,
-};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::{
     call_fault::{CallFaults, Disconnected},
@@ -175,27 +172,13 @@ impl Gateway {
         // Each connection in use needs a second file descriptor, for its node.
         let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let slots = Slots::new((descriptors / 2).min(1 << 20) as usize);
-        let mut connections = JoinSet::new();
-        loop {
-            // At the limit this closes the oldest connection that has sent no request.
-            let (stream, peer, slot) = slots.accept(&door.listener).await;
-            let slot = Arc::new(slot);
-            let conversation = self.clone().converse(
-                stream,
-                peer,
-                door.region.clone(),
-                door.placeholders.clone(),
-                slot.clone(),
-            );
-            connections.spawn(async move {
-                tokio::select! {
-                    () = conversation => {}
-                    () = slot.closed() => {}
-                }
-            });
-            // The set keeps what has ended until somebody takes it.
-            while connections.try_join_next().is_some() {}
-        }
+        let handle = |stream, peer, slot| {
+            let region = door.region.clone();
+            let placeholders = door.placeholders.clone();
+            self.clone()
+                .converse(stream, peer, region, placeholders, slot)
+        };
+        slots.serve(door.listener, handle).await;
     }
 
     async fn converse(
@@ -205,16 +188,12 @@ impl Gateway {
         region: Option<Region>,
         placeholders: Option<Placeholders>,
         slot: Arc<Slot>,
-    ) {
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let client = Client::of(&stream, peer, self.trusts_remote);
         let placeholders = placeholders
             .or_else(|| self.placeholders_in(region.as_ref()))
             .map(Arc::new);
-        let _ = stream.set_nodelay(true);
-        // Why a handshake failed, the client knows.
-        let Ok((stream, way)) = tls::open(self.tls.as_ref(), stream).await else {
-            return;
-        };
+        let (stream, way) = tls::open(self.tls.as_ref(), stream).await?;
         let has_services = self.services.get().is_some();
         let service = service_fn(move |mut request: Request<Incoming>| {
             slot.verified();
@@ -230,8 +209,7 @@ impl Gateway {
         let mut server = auto::Builder::new(TokioExecutor::new());
         // As nodes write them. With services it would change the names of S3 metadata.
         server.http1().title_case_headers(!has_services);
-        // A client that goes away mid-request is its own business.
-        let _ = server.serve_connection(TokioIo::new(stream), service).await;
+        server.serve_connection(TokioIo::new(stream), service).await
     }
 
     async fn dispatch(

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
+    fmt::Display,
     net::{IpAddr, Ipv6Addr, SocketAddr},
     sync::{
         Arc,
@@ -18,6 +19,7 @@ use std::{
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Notify, OwnedSemaphorePermit, Semaphore},
+    task::JoinSet,
     time::{Instant, sleep, sleep_until},
 };
 
@@ -42,6 +44,41 @@ impl Slots {
             unverified: Arc::default(),
             numbers: AtomicU64::new(0),
             closed: AtomicU64::new(0),
+        }
+    }
+
+    /// Allows as many connections as there are file descriptors.
+    pub fn unlimited() -> Self {
+        Self::new(Semaphore::MAX_PERMITS)
+    }
+
+    /// Runs `handle` in a task for each connection, until it ends or loses its slot. Dropping the
+    /// future closes the listener and the connections.
+    pub async fn serve<F, E: Display>(
+        self,
+        listener: TcpListener,
+        handle: impl Fn(TcpStream, SocketAddr, Arc<Slot>) -> F,
+    ) where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+    {
+        let mut connections = JoinSet::new();
+        loop {
+            let (stream, peer, slot) = self.accept(&listener).await;
+            if let Err(error) = stream.set_nodelay(true) {
+                tracing::debug!(%error, %peer, "cannot set TCP_NODELAY");
+            }
+            let slot = Arc::new(slot);
+            let connection = handle(stream, peer, slot.clone());
+            connections.spawn(async move {
+                tokio::select! {
+                    result = connection => if let Err(error) = result {
+                        tracing::debug!(%error, %peer, "a connection failed");
+                    },
+                    () = slot.closed() => {}
+                }
+            });
+            // The set keeps finished tasks until they are joined.
+            while connections.try_join_next().is_some() {}
         }
     }
 

@@ -89,7 +89,10 @@ pub async fn run(args: AgentArgs, environment: AwsEnvironment) -> Result<(), Err
         credentials: Credentials::new(environment),
     };
     say!("serving; for programs on this machine: export AWS_ENDPOINT_URL_KMS=http://{own}");
-    serve(agent, listener, stop_requested()).await;
+    tokio::select! {
+        () = serve(agent, listener) => {}
+        () = stop_requested() => {}
+    }
     regions.save()
 }
 

@@ -5,7 +5,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{
-    rt::{TokioIo, TokioTimer},
+    rt::{TokioExecutor, TokioIo, TokioTimer},
     server::conn::auto,
 };
 use kms_client::Credentials;
@@ -16,10 +16,9 @@ use kms_os::{
 };
 use kms_types::{Operation, limits::MAX_REQUEST_BYTES};
 use serde_json::json;
-use std::{convert::Infallible, rc::Rc, time::Duration};
+use std::{convert::Infallible, error::Error, sync::Arc, time::Duration};
 use tokio::{
-    net::TcpListener,
-    task::{LocalSet, spawn_local},
+    net::{TcpListener, TcpStream},
     time::timeout,
 };
 
@@ -50,56 +49,30 @@ fn max_connections() -> usize {
     (descriptors / 3).clamp(1, MAX_CONNECTIONS) as usize
 }
 
-/// Serves until `stopped` ends.
-pub(crate) async fn serve(agent: Agent, listener: TcpListener, stopped: impl Future<Output = ()>) {
-    let agent = Rc::new(agent);
-    let connections = LocalSet::new();
-    let slots = Slots::new(max_connections());
-    let accepting = async {
-        loop {
-            let (stream, _, slot) = slots.accept(&listener).await;
-            let _ = stream.set_nodelay(true);
-            spawn_local(converse(agent.clone(), stream, Rc::new(slot)));
-        }
-    };
-    connections
-        .run_until(async {
-            tokio::select! {
-                () = accepting => {}
-                () = stopped => {}
-            }
-        })
-        .await;
+/// Serves until the future is dropped.
+pub(crate) async fn serve(agent: Agent, listener: TcpListener) {
+    let agent = Arc::new(agent);
+    let handle = |stream, _, slot| converse(agent.clone(), stream, slot);
+    Slots::new(max_connections()).serve(listener, handle).await;
 }
 
-async fn converse(agent: Rc<Agent>, stream: tokio::net::TcpStream, slot: Rc<Slot>) {
-    let own_slot = slot.clone();
+async fn converse(
+    agent: Arc<Agent>,
+    stream: TcpStream,
+    slot: Arc<Slot>,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
     let service = service_fn(move |request: Request<Incoming>| {
         let agent = agent.clone();
-        let slot = own_slot.clone();
+        let slot = slot.clone();
         async move { Ok::<_, Infallible>(agent.handle(request, &slot).await) }
     });
-    let mut server = auto::Builder::new(LocalExecutor);
+    let mut server = auto::Builder::new(TokioExecutor::new());
     server
         .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(REST)
         .title_case_headers(true);
-    // A client that goes away is its own business.
-    tokio::select! {
-        _ = server.serve_connection(TokioIo::new(stream), service) => {}
-        () = slot.closed() => {}
-    }
-}
-
-/// Runs the tasks of HTTP/2 on the thread that has everything else.
-#[derive(Clone, Copy)]
-struct LocalExecutor;
-
-impl<F: Future<Output: 'static> + 'static> hyper::rt::Executor<F> for LocalExecutor {
-    fn execute(&self, task: F) {
-        drop(spawn_local(task));
-    }
+    server.serve_connection(TokioIo::new(stream), service).await
 }
 
 impl Agent {

@@ -15,7 +15,6 @@ use kms_os::slots::{Slot, Slots};
 use std::{convert::Infallible, io, sync::Arc, time::Duration};
 use tokio::{
     net::{TcpListener, TcpStream},
-    task::JoinSet,
     time::{sleep, timeout},
 };
 
@@ -74,42 +73,26 @@ pub async fn serve(console: Console, listener: TcpListener) -> io::Result<()> {
         },
         answers: Answers::new(watch.clone()),
     });
+    let handle = |stream, _, slot| port.clone().converse(stream, slot);
     tokio::select! {
         () = watch.run() => {}
-        () = accept(&port, &listener) => {}
+        () = Slots::new(MOST_CONNECTIONS).serve(listener, handle) => {}
     }
     Ok(())
 }
 
-async fn accept(port: &Arc<Port>, listener: &TcpListener) {
-    let slots = Slots::new(MOST_CONNECTIONS);
-    let mut connections = JoinSet::new();
-    loop {
-        // At the limit this closes the oldest connection that has not shown the token.
-        let (stream, _, slot) = slots.accept(listener).await;
-        connections.spawn(port.clone().converse(stream, Arc::new(slot)));
-        while connections.try_join_next().is_some() {}
-    }
-}
-
 impl Port {
-    async fn converse(self: Arc<Self>, stream: TcpStream, slot: Arc<Slot>) {
-        let own_slot = slot.clone();
-        let _ = stream.set_nodelay(true);
+    async fn converse(self: Arc<Self>, stream: TcpStream, slot: Arc<Slot>) -> hyper::Result<()> {
         let service = service_fn(move |request| {
             let port = self.clone();
-            let slot = own_slot.clone();
+            let slot = slot.clone();
             async move { Ok::<_, Infallible>(port.handle(request, &slot).await) }
         });
         let mut server = http1::Builder::new();
         server.timer(TokioTimer::new()).header_read_timeout(ARRIVAL);
         // A connection that has shown the token keeps its slot, so it must not stay open idle.
         server.keep_alive(false);
-        // A browser that goes away is its own business.
-        tokio::select! {
-            _ = server.serve_connection(TokioIo::new(stream), service) => {}
-            () = slot.closed() => {}
-        }
+        server.serve_connection(TokioIo::new(stream), service).await
     }
 
     async fn handle(&self, request: Request<Incoming>, slot: &Slot) -> Response<Body> {

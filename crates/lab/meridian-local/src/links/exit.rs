@@ -1,12 +1,14 @@
 //! The way out of one node: an HTTP proxy for CONNECT [RFC9110 §9.3.6] on a port that only this
 //! node knows. By the port it is known who connects, by the request to whom.
 
-use kms_os::system::OsEntropy;
+use kms_os::{
+    slots::{Slot, Slots},
+    system::OsEntropy,
+};
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
-    task::JoinSet,
 };
 
 use super::{Links, pump::pump, view::View};
@@ -27,32 +29,17 @@ pub struct Exit {
 impl Exit {
     /// Serves until the task is dropped.
     pub async fn serve(self) {
-        let mut connections = JoinSet::new();
-        loop {
-            match self.listener.accept().await {
-                Ok((stream, _)) => {
-                    drop(connections.spawn(converse(stream, self.node.clone(), self.links.clone())))
-                }
-                Err(error) => {
-                    // Mostly for want of file descriptors: without a pause the next attempt would
-                    // fail at once.
-                    tracing::warn!(%error, node = %self.node, "outbound proxy of a node");
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
-            }
-            while connections.try_join_next().is_some() {}
-        }
-    }
-}
-
-async fn converse(stream: TcpStream, node: NodeKey, links: Arc<Links>) {
-    if let Err(error) = carry(stream, node, &links).await {
-        tracing::debug!(%error, "a connection between nodes ended");
+        let handle = |stream, _, slot: Arc<Slot>| {
+            // A connection closed to make room would be a fault that nobody has ordered.
+            slot.verified();
+            carry(stream, self.node.clone(), self.links.clone())
+        };
+        Slots::unlimited().serve(self.listener, handle).await;
     }
 }
 
 /// Connects as asked and carries both directions to their ends.
-async fn carry(mut stream: TcpStream, node: NodeKey, links: &Links) -> io::Result<()> {
+async fn carry(mut stream: TcpStream, node: NodeKey, links: Arc<Links>) -> io::Result<()> {
     let head = tokio::time::timeout(HEAD_TIMEOUT, read_head(&mut stream));
     let target = head.await.map_err(|_| io::ErrorKind::TimedOut)??;
     let view = links.view(&node, target);
@@ -67,7 +54,6 @@ async fn carry(mut stream: TcpStream, node: NodeKey, links: &Links) -> io::Resul
         return stream.write_all(REFUSED).await;
     };
     // Whatever waits here waits because of a rule.
-    stream.set_nodelay(true)?;
     server.set_nodelay(true)?;
     stream.write_all(CONNECTED).await?;
     let (near_in, near_out) = stream.into_split();
