@@ -3,7 +3,6 @@
 
 mod ignored;
 mod local_kms;
-mod yaml;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use kms_client::KmsClient;

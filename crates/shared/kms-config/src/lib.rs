@@ -1,10 +1,11 @@
-//! Loads the TOML and JSON files that users write.
+//! Loads the TOML, JSON and YAML files that users write.
 //!
 //! An error has a position and names the setting. It never quotes the line, which may hold a
 //! secret (F1).
 
 mod error;
 mod limits;
+pub mod yaml;
 
 use kms_os::file::read_text_file;
 use serde::de::DeserializeOwned;

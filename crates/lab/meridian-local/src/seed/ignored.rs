@@ -1,9 +1,8 @@
 //! Finds what a seed file has that takes no effect, although its author meant it to.
 
+use kms_config::yaml::items;
 use serde_json::Value;
 use std::collections::BTreeSet;
-
-use super::yaml::items;
 
 const FILE_FIELDS: [&str; 3] = ["keys", "aliases", "version"];
 const ALIAS_FIELDS: [&str; 2] = ["aliasname", "targetkeyid"];

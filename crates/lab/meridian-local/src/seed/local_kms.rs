@@ -1,15 +1,13 @@
 //! Translates a seed file of local-kms. Unknown fields give a warning.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use kms_config::yaml::{self, Dialect, YamlError, items};
 use kms_crypto::KeyMaterial;
 use kms_types::{AliasName, KeyId, KeySpec};
 use serde_json::Value;
 use std::path::Path;
 
-use super::{
-    Seed, SeedKey, ignored,
-    yaml::{self, YamlError, items},
-};
+use super::{Seed, SeedKey, ignored};
 use crate::conventions::key_ids::fixed_id;
 
 /// Each list under `Keys`, and how the names of its specs begin.
@@ -79,7 +77,7 @@ pub(super) fn is_yaml(path: &Path, text: &str) -> bool {
 
 /// With `is_lenient`, an id may be any word, and what local-kms would pass over gives a warning.
 pub(super) fn parse(source: &str, is_lenient: bool) -> Result<Seed, LocalKmsError> {
-    let document = yaml::parse(source)?;
+    let document = yaml::parse(source, Dialect::Seed)?;
     let entries = entries(&document).ok_or(LocalKmsError::Layout)?;
     let mut warnings = ignored::fields(source, &document, entries.iter().map(|it| it.1));
     let mut pass_over = |error: LocalKmsError| {
@@ -392,13 +390,13 @@ Keys:
         };
         for (text, error) in [
             ("#".repeat(2 << 20), YamlError::TooLarge),
-            ("- ".repeat(400_000), YamlError::TooDeep(1)),
-            (chain(1), YamlError::TooDeep(1)),
+            ("- ".repeat(400_000), YamlError::TooDeep(1, 32)),
+            (chain(1), YamlError::TooDeep(1, 32)),
             (chain(9), YamlError::TooManyValues(1)),
             ("&a [*a]".into(), YamlError::Alias(1)),
         ] {
-            assert_eq!(yaml::parse(&text), Err(error));
+            assert_eq!(yaml::parse(&text, Dialect::Seed), Err(error));
         }
-        assert!(yaml::parse(&"[".repeat(900_000)).is_err());
+        assert!(yaml::parse(&"[".repeat(900_000), Dialect::Seed).is_err());
     }
 }

@@ -1,5 +1,6 @@
 //! Evaluates the common expressions of CloudFormation templates.
 
+use kms_config::yaml::{self, Dialect};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -23,8 +24,7 @@ pub(super) fn is_computed(properties: &Value, pointer: &str) -> bool {
 
 /// Parses JSON or YAML. A short form such as `!Ref Key` becomes `{"!Ref": "Key"}`.
 pub(super) fn parse(text: &str) -> Option<Value> {
-    let yaml =
-        || serde_json::to_value(serde_norway::from_str::<serde_norway::Value>(text).ok()?).ok();
+    let yaml = || yaml::parse(text, Dialect::CloudFormation).ok();
     serde_json::from_str(text).ok().or_else(yaml)
 }
 
@@ -125,6 +125,22 @@ impl Names {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn yaml_gives_the_same_values_as_json() {
+        let yaml =
+            "Key: [\n  False, 'true', 7, 012, !!str 1, 2012-10-17\n]\n12: &a !Ref Key\nCopy: *a";
+        let json = r#"{"Key": [false, "true", 7, "012", "1", "2012-10-17"],
+            "12": {"!Ref": "Key"}, "Copy": {"!Ref": "Key"}}"#;
+        assert_eq!(parse(yaml).unwrap(), parse(json).unwrap());
+    }
+
+    #[test]
+    fn continuation_lines_need_no_deeper_indentation() {
+        let yaml = "R:\n  A: !Join ['', [\n  a, b\n  ]]\n  B: 'c\n  d'\n";
+        let json = r#"{"R": {"A": {"!Join": ["", ["a", "b"]]}, "B": "c d"}}"#;
+        assert_eq!(parse(yaml).unwrap(), parse(json).unwrap());
+    }
 
     #[test]
     fn expressions_are_resolved_in_both_syntaxes_or_not_at_all() {

@@ -1,23 +1,30 @@
-//! Reads YAML within limits. Scalars stay text, because hex digits can look like a number, and
-//! field names become lower case.
+//! Reads YAML within limits.
 
-use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, StrInput};
-use serde_json::{Map, Value};
+use granit_parser::{Event, Parser, ScalarStyle, ScanError, StrInput};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
 const MAX_FILE_BYTES: usize = 1 << 20;
-const MAX_DEPTH: usize = 32;
 /// The limit for the values in memory, including the copies for anchors and aliases.
 const MAX_EXPANDED_BYTES: usize = 8 << 20;
 const BYTES_PER_VALUE: usize = 64;
 
+/// How names, scalars and tags are read.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Dialect {
+    /// Scalars stay text, because hex digits can look like a number. Names become lower case.
+    Seed,
+    /// Scalars have types, and a short form such as `!Ref Key` becomes `{"!Ref": "Key"}`.
+    CloudFormation,
+}
+
 /// No variant quotes the file, which has key material.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub(super) enum YamlError {
+pub enum YamlError {
     #[error("a YAML seed may have at most 1 MiB; create the other keys through the API")]
     TooLarge,
-    #[error("line {0}: the nesting exceeds {MAX_DEPTH} levels; remove what is no key or alias")]
-    TooDeep(usize),
+    #[error("line {0}: the nesting exceeds {1} levels; remove what is no key or alias")]
+    TooDeep(usize, usize),
     #[error("line {0}: the values and YAML aliases expand to over 8 MiB; use fewer")]
     TooManyValues(usize),
     #[error("line {0}: a field's name is repeated or is no text; check the indentation")]
@@ -30,12 +37,14 @@ pub(super) enum YamlError {
     Syntax(#[from] ScanError),
 }
 
-pub(super) fn parse(text: &str) -> Result<Value, YamlError> {
+/// Parses a file that has one document.
+pub fn parse(text: &str, dialect: Dialect) -> Result<Value, YamlError> {
     if text.len() > MAX_FILE_BYTES {
         return Err(YamlError::TooLarge);
     }
     let mut reader = YamlReader {
         parser: Parser::new_from_str(text),
+        dialect,
         anchors: BTreeMap::new(),
         bytes: 0,
         line: 1,
@@ -51,6 +60,7 @@ pub(super) fn parse(text: &str) -> Result<Value, YamlError> {
 
 struct YamlReader<'a> {
     parser: Parser<'a, StrInput<'a>>,
+    dialect: Dialect,
     anchors: BTreeMap<usize, Value>,
     bytes: usize,
     line: usize,
@@ -64,28 +74,47 @@ impl YamlReader<'_> {
         };
         self.line = span.start.line();
         self.count(&Value::Null, depth)?;
-        let (value, anchor) = match event {
-            Event::Nothing | Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => {
-                return self.next_value(depth);
+        let mut value = match &event {
+            Event::StreamEnd { .. } | Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
+                return Ok(None);
             }
-            Event::StreamEnd | Event::SequenceEnd | Event::MappingEnd => return Ok(None),
-            Event::Scalar(text, style, anchor, _) => match (style, &*text) {
-                (ScalarStyle::Plain, "" | "~" | "null" | "Null" | "NULL") => (Value::Null, anchor),
-                _ => (text.into(), anchor),
-            },
-            Event::SequenceStart(anchor, _) => {
+            Event::Scalar {
+                value: text,
+                style,
+                tag,
+                ..
+            } => {
+                let is_typed = self.dialect == Dialect::CloudFormation;
+                let text: &str = text;
+                match text {
+                    _ if *style != ScalarStyle::Plain => text.into(),
+                    "" | "~" | "null" | "Null" | "NULL" => Value::Null,
+                    _ if !is_typed || tag.as_ref().is_some_and(|it| it.suffix() == "str") => {
+                        text.into()
+                    }
+                    "true" | "True" | "TRUE" => true.into(),
+                    "false" | "False" | "FALSE" => false.into(),
+                    _ => text.parse().map_or_else(|_| text.into(), Value::Number),
+                }
+            }
+            Event::SequenceStart { .. } => {
                 let items = std::iter::from_fn(|| self.next_value(depth + 1).transpose());
-                (items.collect::<Result<_, _>>()?, anchor)
+                items.collect::<Result<_, _>>()?
             }
-            Event::MappingStart(anchor, _) => (self.mapping(depth + 1)?, anchor),
-            Event::Alias(anchor) => {
-                let value = self.anchors.get(&anchor).cloned();
+            Event::MappingStart { .. } => self.mapping(depth + 1)?,
+            Event::Alias { anchor_id, .. } => {
+                let value = self.anchors.get(anchor_id).cloned();
                 let value = value.ok_or(YamlError::Alias(self.line))?;
                 self.count(&value, depth)?;
                 return Ok(Some(value));
             }
+            _ => return self.next_value(depth),
         };
-        if anchor != 0 {
+        let short_form = event.tag().filter(|it| it.handle() == "!");
+        if let Some(tag) = short_form.filter(|_| self.dialect == Dialect::CloudFormation) {
+            value = json!({ format!("!{}", tag.suffix()): value });
+        }
+        if let Some(anchor) = event.anchor_id() {
             self.count(&value, depth)?;
             self.anchors.insert(anchor, value.clone());
         }
@@ -95,7 +124,12 @@ impl YamlReader<'_> {
     fn mapping(&mut self, depth: usize) -> Result<Value, YamlError> {
         let mut fields = Map::new();
         while let Some(name) = self.next_value(depth)? {
-            let name = name.as_str().map(str::to_lowercase);
+            let name = match name {
+                Value::String(name) if self.dialect == Dialect::Seed => Some(name.to_lowercase()),
+                Value::String(name) => Some(name),
+                Value::Number(_) | Value::Bool(_) => Some(name.to_string()),
+                _ => None,
+            };
             let name = name.filter(|it| !fields.contains_key(it));
             let name = name.ok_or(YamlError::FieldName(self.line))?;
             fields.insert(name, self.next_value(depth)?.unwrap_or_default());
@@ -110,8 +144,12 @@ impl YamlReader<'_> {
 
     fn count(&mut self, value: &Value, depth: usize) -> Result<(), YamlError> {
         self.bytes += BYTES_PER_VALUE + value.as_str().map_or(0, str::len);
+        let max_depth = match self.dialect {
+            Dialect::Seed => 32,
+            Dialect::CloudFormation => 128,
+        };
         match value {
-            _ if depth > MAX_DEPTH => Err(YamlError::TooDeep(self.line)),
+            _ if depth > max_depth => Err(YamlError::TooDeep(self.line, max_depth)),
             _ if self.bytes > MAX_EXPANDED_BYTES => Err(YamlError::TooManyValues(self.line)),
             Value::Array(items) => items.iter().try_for_each(|it| self.count(it, depth + 1)),
             Value::Object(fields) => fields.iter().try_for_each(|(name, value)| {
@@ -124,7 +162,7 @@ impl YamlReader<'_> {
 }
 
 /// Returns the items of a list. A single value counts as a list of one.
-pub(super) fn items(value: &Value) -> &[Value] {
+pub fn items(value: &Value) -> &[Value] {
     match value {
         Value::Null => &[],
         Value::Array(items) => items,
