@@ -70,6 +70,11 @@ def test_an_unusable_passphrase_seals_nothing_and_the_cause_is_named(root_key, c
     assert root_key.read_text() == before
 
 
+def test_a_key_file_that_is_not_unicode_is_refused_by_that_name(root_key):
+    root_key.write_bytes(root_key.read_text().encode("utf-16-le"))
+    assert "not Unicode text" in rotate(root_key).stderr
+
+
 def test_a_deployment_runs_with_a_byte_order_mark_and_crlf_in_every_key_and_certificate(binary, tmp_path, encoding):
     machines = Machines(tmp_path / "deployment", "--region", f"{REGION}=127.0.141.1")
     for path in machines.output.rglob("*"):

@@ -8,7 +8,7 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-use super::text::{EncodingError, decode, normalize, to_str};
+use super::text::{decode, normalize, to_str};
 
 /// The size limit of a file: several times a system's bundle of trusted certificates.
 pub const MAX_FILE_BYTES: usize = 4 << 20;
@@ -78,8 +78,7 @@ pub fn read_secret_verbatim(path: &Path) -> Result<Zeroizing<String>, PrivateFil
     check(path, &file)?;
     let bytes = read_limited(file, MAX_FILE_BYTES).map_err(at(path))?;
     let bytes = decode(&bytes).map_err(at(path))?;
-    let text = str::from_utf8(&bytes).or(Err(EncodingError));
-    Ok(text.map_err(at(path))?.to_owned().into())
+    Ok(to_str(&bytes).map_err(at(path))?.to_owned().into())
 }
 
 /// Refuses a file whose content others can read. The open file is judged, not what its path leads

@@ -27,6 +27,10 @@ impl From<EncodingError> for io::Error {
 /// UTF-8 passes unchanged: comments in a bundle of certificates may be in any encoding.
 pub fn normalize(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, EncodingError> {
     let decoded = decode(bytes)?;
+    // UTF-16 without its mark would otherwise pass as UTF-8.
+    if decoded.contains(&0) {
+        return Err(EncodingError);
+    }
     let mut text = Zeroizing::new(Vec::with_capacity(decoded.len()));
     let mut lines = decoded
         .split_inclusive(|byte| matches!(byte, b'\r' | b'\n'))
@@ -73,11 +77,8 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Zeroizing<Vec<u8>>, EncodingError> 
         .ok_or(EncodingError)
 }
 
-/// Also refuses NUL, without which UTF-16 that lacks its mark would pass as UTF-8.
 pub(super) fn to_str(bytes: &[u8]) -> Result<&str, EncodingError> {
-    let text = str::from_utf8(bytes).ok();
-    text.filter(|text| !text.contains('\0'))
-        .ok_or(EncodingError)
+    str::from_utf8(bytes).or(Err(EncodingError))
 }
 
 #[cfg(test)]
