@@ -321,6 +321,7 @@ mod tests {
             |to| json!({ "fault": "partition", "from": "us-east-1/1", "to": to, "way": "both" });
         let report: Report = from_value(json!({
             "pid": 1, "data_dir": "", "endpoint": "", "regions": [],
+            "calls": [], "clients": [], "processes": 0,
             "deployment": "1234abcd-12ab-44cd-96ef-1234567890ab",
             "links": [cut("us-east-1"), cut("eu-west-1/2")],
         }))
