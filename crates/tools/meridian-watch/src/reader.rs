@@ -1,6 +1,6 @@
 //! Fetches batches of records from one node.
 
-use kms_admin::{AdminClient, AdminError, admin_messages::SearchAuditRequest, operator::Operator};
+use kms_admin::{AdminClient, admin_messages::SearchAuditRequest, operator::Operator};
 use kms_audit::{CopiedLog, FeedBatch, FeedQuery, FeedRequest};
 use kms_os::error::explain;
 use kms_types::NodeId;
@@ -93,12 +93,7 @@ impl LogReader {
         let response = connection
             .search_audit(request)
             .await
-            .map_err(|error| match error {
-                AdminError::Invalid(_) => {
-                    "the node's release cannot be watched; upgrade it".to_owned()
-                }
-                error => explain(&error),
-            })?;
+            .map_err(|error| explain(&error))?;
         // After a failure the next read connects again, perhaps to a new address.
         self.connection = Some(connection);
         serde_json::from_slice(&response.answer)

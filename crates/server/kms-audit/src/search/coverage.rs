@@ -59,10 +59,6 @@ impl Coverage {
     /// Adds only the gaps of another look at the same files.
     pub fn add_gaps_of(&mut self, other: &Self) {
         other.gaps.iter().for_each(|gap| self.add_gap(*gap));
-        // Earlier releases count damage without saying when it is from.
-        if other.gaps.is_empty() && (other.damaged_lines > 0 || other.missing_records > 0) {
-            self.add_gap(Gap::default());
-        }
     }
 
     /// The coverage of `segments`, which are sorted newest first.

@@ -131,7 +131,7 @@ pub enum Question {
     Events(Filter, Page),
     /// Who used which keys.
     Uses(Filter),
-    /// The successful requests, grouped by what policies test. Releases before 0.4.0 refuse it.
+    /// The successful requests, grouped by what policies test.
     Requests(Filter, Box<Tested>),
 }
 

@@ -164,7 +164,6 @@ impl Service {
             node: self.node,
             circumstances: circumstances(origin, caller.via.clone(), &self.decider.settings),
         };
-        let view = new_replica::await_arrival(&self.decider, &call.request, view).await;
         let mut facts = AuditFacts::default();
         // Drawn here, because GetKeyLastUsage names the record of the last use.
         let event_id = id_bytes();
