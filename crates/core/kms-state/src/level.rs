@@ -23,8 +23,6 @@ impl Level {
     pub const COMPRESSED_AUDIT: Self = Self(4);
     /// History ids, by which nodes, peer Regions and backups tell two histories apart.
     pub const HISTORY_ID: Self = Self(5);
-    /// AWS managed policies beyond the first seven. To an earlier release they deny everything.
-    pub const COMMON_AWS_POLICIES: Self = Self(5);
     /// Log entries that carry the audit record of their change.
     pub const AUDIT_OUTBOX: Self = Self(5);
     /// A Region that is listed as the last holder of a key and has no copy may give the key up.

@@ -16,8 +16,6 @@ pub const MAX_CIPHERTEXT_BYTES: usize = 6144;
 pub const MAX_RANDOM_BYTES: u32 = 1024;
 /// Largest serialised encryption context, in bytes.
 pub const MAX_ENCRYPTION_CONTEXT_BYTES: usize = 8192;
-/// Longest key description, in characters.
-pub const MAX_DESCRIPTION_CHARS: usize = 8192;
 /// Largest key policy, in bytes.
 pub const MAX_POLICY_BYTES: usize = 32_768;
 /// Most tags on one key.

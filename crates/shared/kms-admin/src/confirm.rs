@@ -43,12 +43,6 @@ impl ConfirmArgs {
         }
     }
 
-    /// Uses `name` as the confirmation unless `--confirm` was given.
-    #[must_use]
-    pub fn or_typed(&self, name: impl ToString) -> Self {
-        Self::typed(self.confirm.clone().unwrap_or_else(|| name.to_string()))
-    }
-
     /// Like [`Self::of`], but [`ASSUME_YES`] can replace the question. A wrong `--confirm` is
     /// refused even then.
     pub fn of_or_assumed(&self, cost: &Cost) -> Result<(), ConfirmError> {
