@@ -21,9 +21,9 @@ pub enum Dialect {
 /// No variant quotes the file, which has key material.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum YamlError {
-    #[error("a YAML seed may have at most 1 MiB; create the other keys through the API")]
+    #[error("a YAML file may have at most 1 MiB")]
     TooLarge,
-    #[error("line {0}: the nesting exceeds {1} levels; remove what is no key or alias")]
+    #[error("line {0}: the nesting exceeds {1} levels")]
     TooDeep(usize, usize),
     #[error("line {0}: the values and YAML aliases expand to over 8 MiB; use fewer")]
     TooManyValues(usize),
@@ -87,7 +87,7 @@ impl YamlReader<'_> {
                 let is_typed = self.dialect == Dialect::CloudFormation;
                 let text: &str = text;
                 match text {
-                    _ if *style != ScalarStyle::Plain => text.into(),
+                    _ if !matches!(style, ScalarStyle::Plain { .. }) => text.into(),
                     "" | "~" | "null" | "Null" | "NULL" => Value::Null,
                     _ if !is_typed || tag.as_ref().is_some_and(|it| it.suffix() == "str") => {
                         text.into()

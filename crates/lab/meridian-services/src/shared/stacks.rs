@@ -116,9 +116,15 @@ impl Declarations {
             .fetch_xml("GetTemplate", &[("StackName", stack.text("StackName"))])
             .await
             .ok();
-        let template = template
-            .and_then(|it| parse(it.find_text("TemplateBody")))
-            .unwrap_or_default();
+        let template = match template.map(|it| parse(it.find_text("TemplateBody"))) {
+            Some(Ok(template)) => template,
+            Some(Err(error)) => {
+                let error = Error::Internal(format!("cannot read its template: {error}"));
+                context.front.note_unshared("a stack", &error);
+                Value::Null
+            }
+            None => Value::Null,
+        };
         let templates = template.member("Resources");
         let (resources, forgotten) = resources(context, stack, templates).await?;
         let names = Names::new(context, stack, stacks, &resources);

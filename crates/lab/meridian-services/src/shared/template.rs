@@ -1,6 +1,6 @@
 //! Evaluates the common expressions of CloudFormation templates.
 
-use kms_config::yaml::{self, Dialect};
+use kms_config::yaml::{self, Dialect, YamlError};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -23,9 +23,8 @@ pub(super) fn is_computed(properties: &Value, pointer: &str) -> bool {
 }
 
 /// Parses JSON or YAML. A short form such as `!Ref Key` becomes `{"!Ref": "Key"}`.
-pub(super) fn parse(text: &str) -> Option<Value> {
-    let yaml = || yaml::parse(text, Dialect::CloudFormation).ok();
-    serde_json::from_str(text).ok().or_else(yaml)
+pub(super) fn parse(text: &str) -> Result<Value, YamlError> {
+    serde_json::from_str(text).or_else(|_| yaml::parse(text, Dialect::CloudFormation))
 }
 
 impl Names {
