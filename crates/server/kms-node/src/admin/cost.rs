@@ -109,6 +109,7 @@ impl Admin {
 
     /// The Region itself knows, while it answers.
     async fn keys_lost_with(&self, region: &Region, state: &State) -> Reply<Option<String>> {
+        self.require_floor().await?;
         let Some(holdings) = self.region.holdings(region).await.map_err(driver)? else {
             return Ok(Some(format!(
                 "`{region}` is unreachable, so the keys that only it holds cannot be listed{}. \

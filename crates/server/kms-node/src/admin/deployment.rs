@@ -60,9 +60,15 @@ impl Admin {
     pub(super) async fn linearizable_state(&self) -> Reply<State> {
         let view = self.group.read_view().await;
         view.map_err(|error| AdminError::Unavailable(error.to_string()))?;
-        let floor = self.group.floor_within(READ_DEADLINE).await;
-        floor.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+        self.require_floor().await?;
         Ok(self.group.applied().state.clone())
+    }
+
+    /// Below the floor the Region's driver does not run, so a command for it would stay queued and
+    /// take effect after its operator has given up.
+    pub(super) async fn require_floor(&self) -> Reply<()> {
+        let floor = self.group.floor_within(READ_DEADLINE).await;
+        floor.map_err(|error| AdminError::Unavailable(error.to_string()))
     }
 
     async fn apply_order(&self, signed: SignedOrder) -> Reply<pb::DeploymentReply> {

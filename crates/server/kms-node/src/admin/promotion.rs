@@ -19,6 +19,7 @@ const EARLIER_COMMAND_PAUSE: Duration = Duration::from_millis(500);
 
 impl Admin {
     pub(super) async fn evict(&self, request: &pb::RegionEvictRequest) -> Reply<pb::ChangeReply> {
+        self.require_floor().await?;
         self.cost_of_eviction(request)?
             .accept(&request.confirmation)?;
         let OrderedAction::Evict { region, scope } = request.action()? else {
@@ -64,6 +65,7 @@ impl Admin {
         &self,
         request: &pb::RegionPromoteRequest,
     ) -> Reply<pb::RegionPromoteReply> {
+        self.require_floor().await?;
         self.cost_of_promotion(request)
             .accept(&request.confirmation)?;
         let OrderedAction::Promote { scope, force } = request.action()? else {

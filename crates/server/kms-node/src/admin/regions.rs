@@ -110,6 +110,7 @@ impl Admin {
             return Err(other_action());
         };
         let order = request.signed_order()?;
+        self.require_floor().await?;
         let changing = self
             .region
             .change_directory(change.clone(), force, losses, order);
