@@ -502,8 +502,8 @@ impl NodeConfig {
     pub(crate) fn level_policy(&self) -> LevelPolicy {
         let mut policy = LevelPolicy::default();
         if let Some(local) = &self.local {
-            // A supervisor runs one program on all nodes, and tests expect its newest behavior.
-            if local.exit.is_some() {
+            // A local cluster runs one program on all nodes, and tests expect its newest behavior.
+            if local.virtual_clock {
                 policy.floor = self.release().knows;
             }
             policy.uptime = local

@@ -52,6 +52,15 @@ fn a_local_cluster_may_have_a_virtual_clock() {
 }
 
 #[test]
+fn only_a_local_cluster_raises_its_level_at_the_start() {
+    for (setting, floor) in [("virtual_clock = true", 9), ("virtual_clock = false", 8)] {
+        let local = format!("{setting}, knows_level = 9");
+        let config = node(Some(("virtual_clock = true", &local))).unwrap();
+        assert_eq!(config.level_policy().floor.number(), floor);
+    }
+}
+
+#[test]
 fn a_normal_node_has_a_real_clock() {
     for (from, to) in [
         ("local = { virtual_clock = true }\n", ""),
