@@ -231,7 +231,7 @@ pub(crate) struct Observation {
     pub(crate) happened: String,
     /// Why another Region refuses the call. `weakness` may cover several such causes.
     pub(crate) cause: Option<Cause>,
-    /// The findings that earlier releases may have reported in its place. Their waivers cover it.
+    /// The findings under which a stored `--accepted` file may list it. Their waivers cover it.
     pub(crate) formerly: Vec<(Weakness, Option<Call>)>,
 }
 

@@ -15,8 +15,7 @@ use crate::{
     verify,
 };
 
-/// The feature level of a migrated Region. It has no earlier release to go back to; later levels
-/// are left to `meridian region upgrade`, which does what each of them needs.
+/// The feature level of a migrated Region. Its nodes raise that to the floor when they start.
 const LEVEL: Level = Level::COMPRESSED_AUDIT;
 /// Lies in each Region's directory of the result.
 const REPORT_FILE: &str = "migration.json";

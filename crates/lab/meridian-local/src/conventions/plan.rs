@@ -109,7 +109,7 @@ impl EmulationPlan {
             variables.parse(&["SERVICES"], implied, |it| parse_list(it, parse_service))?;
         let mut other_services = Vec::from_iter(services.iter().map(|(name, _)| name.clone()));
         other_services.retain(|name| !OWN_SERVICES.contains(&name.as_str()));
-        // Hooks that work under 0.3.0, which ignores the prefix, must keep their emulator.
+        // Without SERVICES, hooks may call any service.
         let needs_emulator = !other_services.is_empty()
             || has_hooks && has_moto && variable("SERVICES").is_none_or(|it| it.trim().is_empty());
         let known = || USUAL_SERVICES.split(',').chain(FURTHER_SERVICES.split(','));

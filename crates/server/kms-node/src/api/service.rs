@@ -56,9 +56,10 @@ const HUNG_AFTER: Duration = Duration::from_secs(5);
 const EXCLUDED: &str = "This Region was removed from its deployment, or rolled back to an \
                         earlier state. Send the request to another Region.";
 
-/// How long refusals without a record may be without a number in the audit log.
 const BELOW_FLOOR: &str = "The feature level of this Region is too low for this node's release. \
     `meridian status` shows what its raise waits for.";
+
+/// How long refusals without a record may be without a number in the audit log.
 const REPORT_PERIOD: Duration = Duration::from_secs(60);
 
 /// One node's API.

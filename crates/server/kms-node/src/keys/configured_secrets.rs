@@ -76,8 +76,8 @@ impl AccessKeys {
                      the node"
                 ),
                 SecretStanding::Superseded => format!(
-                    "the identity home has another secret for access key {id}. From feature level \
-                     6, the one in the configuration of node {node} is ignored: remove it. If it \
+                    "the identity home has another secret for access key {id}. The one in the \
+                     configuration of node {node} is ignored: remove it. If it \
                      was meant to replace the home's, that one still works: set a new secret on a \
                      node of the home, and restart it"
                 ),
