@@ -9,7 +9,7 @@ import re
 import pytest
 
 from harness.cluster import wait_until
-from harness.production import EAST, WITNESS, Production, outcome
+from harness.production import EAST, WEST, WITNESS, Production, outcome
 
 FLOOR, NEXT = 8, 9
 
@@ -101,5 +101,15 @@ def test_below_the_floor_nothing_is_served_until_a_majority_can_raise_the_level(
         site.wait_ready(one, two)
         assert status(site)["level"] == FLOOR
         assert outcome(site.kms(two).create_key) == "ok"
+    finally:
+        site.__exit__()
+
+
+def test_below_the_floor_a_promotion_is_refused_instead_of_queued(binary, tmp_path):
+    site = deployment(tmp_path, {EAST: 1, WEST: 1, WITNESS: 1}, 7)
+    try:
+        site.start(*site.of(EAST), *site.of(WITNESS), wait=False)
+        wait_until(lambda: status(site)["level"] == 7, "the Region is founded")
+        assert "The raise waits for node 1" in site.fails("region", "promote", "--lost", WEST, "--to", EAST)
     finally:
         site.__exit__()

@@ -210,14 +210,21 @@ def test_an_upgrade_under_iam_changes_loses_none_and_keeps_an_open_theft(binary,
 
 
 @pytest.mark.parametrize("upgraded", [REGION, OTHER])
-def test_beside_regions_at_level_7_a_revocation_reaches_all_and_survives_a_promotion(binary, previous, tmp_path, upgraded):
+def test_beside_regions_at_level_7_a_revocation_reaches_all_and_survives_a_promotion(
+    binary, previous, tmp_path, upgraded
+):
     site = Production(tmp_path, {REGION: 1, OTHER: 1, WITNESS: 1}, binary=previous, scheduled_backups=False)
     site.hold_at_level(7, *site.regions())
     with site:
         site.restart(*site.nodes, binary=previous)
         site.restart(*site.of(upgraded))
         site.binary = binary
-        assert {name: view["level"] for name, view in site.views().items()} == {REGION: 7, OTHER: 7, WITNESS: 7, upgraded: 8}
+        assert {name: view["level"] for name, view in site.views().items()} == {
+            REGION: 7,
+            OTHER: 7,
+            WITNESS: 7,
+            upgraded: 8,
+        }
         revocations = Revocations(site)
         for how in REFUSALS:
             revocations.revoke(REGION, site.create_user(REGION), how)
@@ -239,7 +246,9 @@ def test_nodes_that_were_killed_at_different_positions_serve_with_one_dead(binar
         credentials = machines.output / "operator" / "credentials"
         secret = tomllib.loads(machines.configuration(behind).read_text())["credential"][0]["secret_access_key"]
         other_secret = secret[::-1]
-        machines.configuration(behind).write_text(machines.configuration(behind).read_text().replace(secret, other_secret))
+        machines.configuration(behind).write_text(
+            machines.configuration(behind).read_text().replace(secret, other_secret)
+        )
         try:
             for node in NODES:
                 machines.start(node, releases.binary(release))
