@@ -59,4 +59,5 @@ def test_an_unsigned_backup_of_another_deployment_fails_with_the_kit(binary, tmp
         # The kit opens the backup, but is that of another deployment.
         shutil.copy(stored.directory / "authority" / "backup.key", own.authority)
         own.run("kit", "create", "--from", own.output, "--output", kit)
-        assert "the backup is of deployment" in own.fails("backup", "verify", stored.directory / "backups", "--kit", kit)
+        refusal = own.fails("backup", "verify", stored.directory / "backups", "--kit", kit)
+        assert "the backup is of deployment" in refusal

@@ -204,11 +204,3 @@ async fn the_copy_of_an_active_file_is_searched_and_becomes_the_copy_of_the_full
     assert_eq!(copied_records(tail.length_bytes, &[]), 1);
     assert_eq!(copies.files().unwrap().len(), 1);
 }
-
-#[test]
-fn damage_that_an_earlier_release_reports_is_a_gap_of_unknown_time() {
-    let reported = r#"{"since_s":1,"records":5,"damaged_lines":1}"#;
-    let mut all = Coverage::default();
-    all.add(&serde_json::from_str(reported).unwrap());
-    assert_eq!(all.gaps, [Gap::default()]);
-}

@@ -141,12 +141,9 @@ fn a_later_signed_state_discredits_an_unsigned_donor() {
         carry_keys: true,
         ..RecoveryRequest::default()
     };
-    let (plan, site) = restore(
-        &old,
-        vec![forged[0].candidate(), later.candidate()],
-        &request,
-        dice,
-    );
+    let mut unsigned = forged[0].candidate();
+    unsigned.data.authenticity = Authenticity::Unsigned;
+    let (plan, site) = restore(&old, vec![unsigned, later.candidate()], &request, dice);
     assert!(findings(&plan, old.region(), "missing", "unsigned").contains(&key.to_string()));
     assert_eq!(site.state.level(), kms_state::Level::NEWEST);
 }

@@ -582,7 +582,10 @@ impl AdminHandler for TestAdmin {
         Err(no_regions())
     }
     async fn status(&self, _: admin::StatusRequest) -> Result<admin::NodeStatus, AdminError> {
-        Ok(self.0.status())
+        Ok(admin::NodeStatus {
+            backup_failure: Some(String::new()),
+            ..self.0.status()
+        })
     }
     async fn found(&self, _: admin::FoundRequest) -> Result<admin::ChangeReply, AdminError> {
         Err(no_regions())
