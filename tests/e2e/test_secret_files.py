@@ -2,6 +2,7 @@
 
 import json
 import pathlib
+import shutil
 
 import pytest
 
@@ -90,5 +91,26 @@ def test_a_deployment_runs_with_a_byte_order_mark_and_crlf_in_every_key_and_cert
         assert machines.kms(NODE, attempts=5).create_key()["KeyMetadata"]["KeyId"]
         machines.operator("backup", "create", "--output", tmp_path / "one.backup")
         meridian("backup", "verify", tmp_path / "one.backup", "--key", authority / "backup.key")
+    finally:
+        machines.end()
+
+
+def test_a_restore_with_a_configuration_in_utf_16_gives_advice_that_works(binary, tmp_path):
+    machines = Machines(tmp_path / "deployment", "--region", f"{REGION}=127.0.141.2")
+    config, backup = machines.configuration(NODE), tmp_path / "one.backup"
+    try:
+        machines.start(NODE)
+        machines.wait_ready()
+        key = machines.kms(NODE, attempts=5).create_key()["KeyMetadata"]["KeyId"]
+        machines.operator("backup", "create", "--output", backup)
+        machines.stop(NODE)
+        shutil.rmtree(config.with_name("data"))
+        as_on_windows(config, "utf-16-le")
+        restore = ["restore", backup, "--key", machines.output / "authority" / "backup.key", "--config", config]
+        assert f"--others {config}" in meridian(*restore, "--confirm", REGION, check=False).stderr
+        meridian(*restore, "--confirm", REGION, "--others", config)
+        machines.start(NODE)
+        machines.wait_ready()
+        assert machines.kms(NODE, attempts=5).describe_key(KeyId=key)["KeyMetadata"]["Enabled"]
     finally:
         machines.end()

@@ -285,10 +285,17 @@ fn advise(error: RecoveryError, config: &Path, has_peers: bool) -> Failure {
                      good. `meridian recover` handles both cases."
                 );
             }
+            // sed finds nothing in UTF-16.
+            let is_utf8 = std::fs::read_to_string(config)
+                .map(zeroize::Zeroizing::new)
+                .is_ok();
             let config = config.to_string_lossy();
             let config = shell_words::quote(&config);
             let new = new_incarnation();
-            format!("sed -i 's/{old}/{new}/' {config}")
+            match is_utf8 {
+                true => format!("sed -i 's/{old}/{new}/' {config}"),
+                false => format!("repeat the command with --others {config}"),
+            }
         }
         RestoreError::NotEmpty(dir) => {
             let dir = dir.to_string_lossy();

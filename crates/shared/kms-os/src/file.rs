@@ -13,7 +13,7 @@ pub use compare::has_same_bytes;
 pub use private::{private_dir, replace_private, write_private};
 pub use read::{
     MAX_FILE_BYTES, MAX_TEXT_FILE_BYTES, PrivateFileError, check_secret, read, read_secret,
-    read_secret_verbatim, read_text_file, read_to_string,
+    read_secret_verbatim, read_text_file, read_text_file_verbatim, read_to_string,
 };
 pub use text::{BOM, EncodingError, decode_stream, normalize, normalize_line};
 pub use write::{

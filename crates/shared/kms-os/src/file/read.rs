@@ -64,6 +64,12 @@ pub fn read_text_file(path: impl AsRef<Path>) -> io::Result<Zeroizing<String>> {
     Ok(to_str(&normalize(&bytes)?)?.to_owned().into())
 }
 
+/// Like [`read_text_file`], without [`normalize`], for a file that is edited and written back.
+pub fn read_text_file_verbatim(path: &Path) -> io::Result<Zeroizing<String>> {
+    let bytes = read_limited(File::open(path)?, MAX_TEXT_FILE_BYTES as usize)?;
+    Ok(to_str(&decode(&bytes)?)?.to_owned().into())
+}
+
 /// Like [`read_to_string`], and refuses a file that other users can read.
 pub fn read_secret(path: &Path) -> Result<String, PrivateFileError> {
     let verbatim = read_secret_verbatim(path)?;

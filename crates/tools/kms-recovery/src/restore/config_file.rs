@@ -3,10 +3,7 @@
 use kms_node::{FoundingTicket, NodeConfig};
 use kms_types::{DeploymentId, Incarnation, Region};
 use serde::Deserialize;
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 use toml::Spanned;
 use zeroize::Zeroizing;
 
@@ -77,8 +74,8 @@ impl ConfigFile {
     }
 
     fn read(&self) -> Result<(Zeroizing<String>, Settings), RestoreError> {
-        let text = fs::read_to_string(&self.0).map_err(|error| self.error(error.to_string()))?;
-        let text = Zeroizing::new(text);
+        let text = kms_os::file::read_text_file_verbatim(&self.0)
+            .map_err(|error| self.error(error.to_string()))?;
         let settings =
             kms_config::parse_toml(&text).map_err(|error| self.error(error.to_string()))?;
         Ok((text, settings))
@@ -100,6 +97,7 @@ impl ConfigFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
     use std::os::unix::fs::MetadataExt;
     use std::os::unix::fs::{PermissionsExt, symlink};
 
