@@ -5,6 +5,7 @@
 
 import datetime
 import re
+import shutil
 
 import pytest
 
@@ -80,6 +81,16 @@ def test_the_raise_waits_for_a_day_unless_the_operator_confirms_it(binary, tmp_p
         assert status(site)["level"] == FLOOR
         assert site.json("region", "upgrade", "--confirm", EAST)["level"] == NEXT
         assert (status(site)["level"], status(site)["level_wait"]) == (NEXT, None)
+
+        # The offline commands do not know that level, so they must not plan to lower it.
+        site.run("backup", "create", "--output", site.backups)
+        (node,) = site.nodes
+        node.kill()
+        shutil.rmtree(node.directory / "data")
+        restore = ["restore", site.backups, "--kit", site.kit, "--config", node.config, "--others", node.config]
+        recover = [*site.recover_command(EAST), "--output", tmp_path / "new"]
+        for command in (restore, recover):
+            assert "a source is at feature level 9" in site.fails(*command)
 
 
 @pytest.mark.parametrize("level", [1, 7])

@@ -32,6 +32,11 @@ pub enum RecoveryError {
     KitNotOpened(PathBuf),
     #[error("`{}` has no backup.key: pass the key that decrypts the backups with --backup-key", .0.display())]
     NoBackupKey(PathBuf),
+    #[error(
+        "a source is at feature level {0}, which this release does not support: use a later \
+         release, or a backup from before the raise"
+    )]
+    LevelTooHigh(kms_state::Level),
     #[error("this recovery kit has been replaced: use the one that `meridian kit replace` wrote")]
     KitReplaced,
     #[error("`{}` shows that this authority has been replaced: use the kit that `meridian kit \

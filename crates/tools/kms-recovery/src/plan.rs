@@ -167,7 +167,7 @@ impl Plan {
         let lost = vec![RegionPlan::new(source.region(), Some(&source))];
         let directory = source.directory().clone();
         chosen.insert(0, source);
-        let level = return_level(&Sources::of(&chosen), !is_alone);
+        let level = return_level(&Sources::of(&chosen), !is_alone)?;
         let mut plan = Self {
             method: Method::Restore {
                 is_alone,
@@ -213,7 +213,7 @@ impl Plan {
             return Err(RecoveryError::KitReplaced);
         }
         let mut running = survey.serving(&choice.directory);
-        let level = return_level(&sources, choice.chosen.iter().any(Candidate::is_running));
+        let level = return_level(&sources, choice.chosen.iter().any(Candidate::is_running))?;
         for source in choice.chosen.iter().filter(|it| it.is_running()) {
             running.insert(source.region().clone());
             survey.forget_nodes_outside(&choice.directory);
@@ -452,10 +452,13 @@ impl Plan {
 }
 
 /// Returns the feature level at which lost Regions return.
-fn return_level(sources: &Sources<'_>, others_run: bool) -> Level {
-    match others_run {
+fn return_level(sources: &Sources<'_>, others_run: bool) -> Result<Level, RecoveryError> {
+    if sources.level() > Level::NEWEST {
+        return Err(RecoveryError::LevelTooHigh(sources.level()));
+    }
+    Ok(match others_run {
         // Running Regions may still need to go back to the previous release.
         true => sources.level().max(Level::FLOOR),
         false => Level::NEWEST,
-    }
+    })
 }

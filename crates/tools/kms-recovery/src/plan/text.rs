@@ -42,12 +42,7 @@ impl Plan {
             ));
             lines.extend(keys.iter().map(|key| format!("  {key}")));
         }
-        if self.sources().states().any(|it| it.level() < self.level) {
-            lines.push(format!(
-                "They return at feature level {}: run them with this release.",
-                self.level
-            ));
-        }
+        lines.push(format!("They return at feature level {}.", self.level));
         lines.extend(self.keys_disabled.then(|| "Keys return disabled.".into()));
         lines.push(
             "Recovered Regions have new, unsealed root keys and empty audit logs. Their \
