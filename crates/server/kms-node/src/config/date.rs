@@ -19,6 +19,8 @@ impl FromStr for UtcDate {
     type Err = InvalidDate;
 
     fn from_str(text: &str) -> Result<Self, InvalidDate> {
+        // The usual way to write "never" is one day beyond the times that can be parsed.
+        let text = text.replace("9999-12-31", "9999-12-30");
         let start = Timestamp::parse_iso(&format!("{text}T00:00:00Z")).ok_or(InvalidDate)?;
         Ok(Self {
             end: start.plus_millis(24 * 3_600_000),
@@ -52,6 +54,7 @@ mod tests {
         for value in ["2027-03-31", "'2027-03-31'"] {
             assert_eq!(end(value).as_deref(), Some("2027-04-01T00:00:00Z"));
         }
+        assert!(end("9999-12-31").is_some_and(|end| end.starts_with("9999-12-")));
         for value in [
             "'2027-02-30'",
             "'31.03.2027'",
