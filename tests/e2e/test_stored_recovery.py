@@ -169,7 +169,8 @@ def test_a_region_with_a_theft_from_level_7_gets_a_report_that_it_missed(stolen)
             return [region for it in theft.exposed(site) if it["kind"] == kind for region in it["regions"]]
 
         site.nodes[late].kill()
-        assert f"The theft is recorded in {HOME}" in run("--stolen-kit").stderr
+        running = ", ".join(sorted(site.nodes.keys() - {late}))
+        assert f"The theft is recorded in {running}." in run("--stolen-kit").stderr
         site.nodes[late].start()
         wait_until(lambda: late in regions_listing("authority"), "the report arrives")
         assert run("--acknowledge", "access-key").returncode == 0
