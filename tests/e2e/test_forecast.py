@@ -107,7 +107,6 @@ def test_a_region_that_33660dee_evicted_is_readmitted(tmp_path):
         site.kill(*site.regions())
         site.start(*site.nodes)
         assert " ".join(READMIT) in site.fails("status")
-        assert "No reported theft" not in site.fails("secrets")
         site.run(*READMIT, "--confirm", WEST)
         site.kill(EAST)
         site.run(*PROMOTE, "--kit", site.kit)

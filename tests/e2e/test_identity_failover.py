@@ -79,8 +79,7 @@ def test_below_level_8_the_identity_key_stays_until_the_region_that_is_ahead_is_
         assert replication(site.client("iam", EAST).create_user(UserName="first")) == "unconfirmed"
         deleted, denied = revoke_without_west_and_lose_the_home(site)
         assert f"{SOUTH} may have newer" in site.fails("region", "promote", "--lost", EAST, "--to", WEST)
-        # A candidate of an earlier release cannot leave one key out.
-        assert primary(site, key, WEST) == (EAST if WEST in limited else WEST)
+        assert primary(site, key, WEST) == WEST, "only the identity key stays"
         site.run("region", "promote", "--lost", EAST, "--to", SOUTH, "--kit", site.kit)
         until("UnrecognizedClientException", site.kms(WEST, deleted).list_keys)
         assert outcome(site.kms(WEST, denied).list_keys) == "AccessDeniedException"

@@ -87,7 +87,8 @@ def test_the_raise_waits_for_a_day_unless_the_operator_confirms_it(binary, tmp_p
         (node,) = site.nodes
         node.kill()
         shutil.rmtree(node.directory / "data")
-        restore = ["restore", site.backups, "--kit", site.kit, "--config", node.config, "--others", node.config]
+        key = site.authority / "backup.key"
+        restore = ["restore", site.backups, "--key", key, "--config", node.config, "--others", node.config]
         recover = [*site.recover_command(EAST), "--output", tmp_path / "new"]
         for command in (restore, recover):
             assert "a source is at feature level 9" in site.fails(*command)
