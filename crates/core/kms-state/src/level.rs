@@ -64,12 +64,16 @@ impl Level {
     pub const LOST_PARTS: Self = Self(8);
     /// A promoted Region records which keys it took from whom.
     pub const TAKEOVERS: Self = Self(8);
+
+    /// Audit records are written to the backup location.
+    pub const AUDIT_IN_BACKUPS: Self = Self(9);
+
     /// The newest level of the previous release, and the lowest at which this one serves.
     pub const FLOOR: Self = Self(8);
     /// The newest that this release knows. Whoever writes something that earlier ones cannot read
     /// adds a level here, and writes it only where [`State::level`](crate::State::level) has come
     /// to it.
-    pub const NEWEST: Self = Self::READMISSIONS;
+    pub const NEWEST: Self = Self(9);
 
     /// Its number, from 1.
     pub const fn number(self) -> u32 {
