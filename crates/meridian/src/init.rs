@@ -18,9 +18,8 @@ use kms_admin::{
     first_keys::{RootCredential, write_region_keys},
     node_file::{ApiTls, Credential, Listen, Member, NodeFile, Role, RootKey, Tls, Voter},
 };
-use kms_node::FoundingTicket;
 use kms_os::{
-    error::{cannot_create, io_error},
+    error::cannot_create,
     file::{private_dir, write_private},
     net::with_port,
     say,
@@ -58,9 +57,7 @@ pub const EXAMPLES: &str = "Examples:
   meridian init --output ./deployment --region us-east-1=10.1.0.11,10.1.0.12,10.1.0.13 \\
       --api-name kms.example.com --api-port 8443 --backup-to s3://backups/kms
   meridian server --config us-east-1-node-1/meridian.toml     on 10.1.0.11, with this directory
-Nodes that start within an hour found their Region by themselves, and delete the `founding-ticket`
-beside their configuration. Later, or where they cannot delete it, run this once:
-  meridian region found --operator deployment/operator";
+  meridian region found --operator deployment/operator       once, when all nodes run";
 
 /// Flags of `init`.
 #[derive(Debug, Args)]
@@ -204,10 +201,6 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
             let text = toml::to_string(&Configuration { node: file, backup });
             let text = text.map_err(cannot_create("a node's configuration"))?;
             let path = home.join("meridian.toml");
-            let ticket = FoundingTicket::beside(&path);
-            ticket
-                .issue(region.incarnation, node, now())
-                .map_err(io_error("write", ticket.path()))?;
             // Last: a folder with it has everything else.
             write_private(&path, text.as_bytes())?;
             add_profile(&mut kit, &path)?;
@@ -437,8 +430,7 @@ fn print_folders(args: &InitArgs, nodes: &[(String, &String)]) {
     );
     say!("authority  issues certificates and decrypts backups: keep it offline, and on no node");
     say!(
-        "A Region founds itself if all its nodes start within an hour. Later, or with a read-only\n\
-         configuration directory, run this once: meridian region found --operator {}",
+        "When all nodes run, found the Regions: meridian region found --operator {}",
         args.output.join("operator").display()
     );
     say!("{}", args.seal.advice(&kit_path(args)));

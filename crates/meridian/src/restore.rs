@@ -6,7 +6,7 @@ use kms_node::{NodeConfig, backup::Location, config::Role};
 use kms_os::{say, span::Span, system::now};
 use kms_recovery::{
     RecoveryError,
-    recovered::{Recovered, RestoreError},
+    recovered::{Recovered, RestoreError, UnfinishedRestore},
     request::RecoveryRequest,
     restore::{self, Destination, Restore, Restored, new_incarnation},
 };
@@ -108,8 +108,8 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
     }
     let is_confirmed = args.confirm.as_ref() == Some(&config.region);
     // Before anything that may fail: a node must not found an empty Region in this directory.
-    let target =
-        (is_confirmed && config.role == Role::Data).then(|| restore::begin(&config, &args.config));
+    let target = (is_confirmed && config.role == Role::Data)
+        .then(|| UnfinishedRestore::begin(&config.data_dir));
     let request = RecoveryRequest {
         backups: args.files.clone(),
         histories: Vec::from_iter(args.history.clone()),

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use kms_client::AwsEnvironment;
 use kms_engine::disturbance::{Disturbance, Disturbances};
 use kms_node::{
-    FoundingTicket, NodeConfig,
+    NodeConfig,
     backup::Location,
     config::{
         ArchiveConfig, BackupConfig, HeaderList, HsmClusterConfig, Passphrase, TracesConfig,
@@ -409,7 +409,6 @@ pub(crate) fn read_config(
 ) -> Result<NodeConfig, Box<dyn Error + Send + Sync>> {
     let mut config = toml_file::read_node(path)?;
     config.data_dir = storage.locate(path, &config.data_dir)?;
-    config.founding_ticket = Some(FoundingTicket::beside(path));
     config.allow_volatile_data_dir |= storage.allow_volatile_data_dir;
     config
         .check()

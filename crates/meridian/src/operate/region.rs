@@ -53,7 +53,7 @@ pub enum RegionCommand {
   meridian region status
   meridian region status --admin 10.0.0.1:9101 --ca ca.pem --cert operator.pem --key-file operator.key --json")]
     Status(status::StatusArgs),
-    /// Create a new Region on its empty nodes. Needed where they cannot use a founding ticket.
+    /// Create a new Region on its empty nodes.
     #[command(after_help = found::EXAMPLES)]
     Found(found::FoundArgs),
     /// Move the primary role for all keys of a lost Region, or for one key, to another Region.

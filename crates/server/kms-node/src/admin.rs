@@ -178,7 +178,7 @@ impl AdminHandler for Admin {
 
     async fn found(&self, _: pb::FoundRequest) -> Reply<pb::ChangeReply> {
         let region = &self.config.region;
-        if self.group.applied().state.is_bootstrapped() && !self.founding.confirm_ticket() {
+        if self.group.applied().state.is_bootstrapped() {
             return done(format!(
                 "`{region}` is founded already; nothing was changed"
             ));

@@ -6,7 +6,6 @@ mod archive;
 mod backup;
 mod check;
 mod date;
-pub(crate) mod founding_ticket;
 pub mod invitation;
 mod key_stores;
 mod oidc;
@@ -22,7 +21,6 @@ pub use key_stores::{
 pub use oidc::OidcIssuerEntry;
 pub use traces::{HeaderList, TracesConfig};
 
-use founding_ticket::FoundingTicket;
 use kms_crypto::{KeyPin, RecipientId, VerifyingKey};
 use kms_engine::{EngineConfig, group::LevelPolicy};
 use kms_ops::Settings;
@@ -63,12 +61,10 @@ pub struct NodeConfig {
     /// Allows a new data directory on a file system that is kept in memory.
     #[serde(default)]
     pub allow_volatile_data_dir: bool,
-    /// Lets this node found its Region without `meridian region found` when all nodes are empty.
+    /// In test mode, lets this node found its Region when all nodes are empty. A production Region
+    /// is founded only by `meridian region found`.
     #[serde(default)]
     pub bootstrap: bool,
-    /// Where `meridian init` has left the ticket of this configuration.
-    #[serde(skip)]
-    pub founding_ticket: Option<FoundingTicket>,
     /// The signed public part of the recovery kit, from `kit.pub` beside the configuration.
     #[serde(skip)]
     pub kit_registration: Option<kms_state::SignedOrder>,
@@ -427,6 +423,11 @@ impl NodeConfig {
         self.local.is_none() || claim.is_none_or(|it| it != "1")
     }
 
+    /// An unmounted volume looks like a first start, which only a test can afford.
+    pub(crate) fn founds_by_itself(&self) -> bool {
+        self.bootstrap && self.local.is_some()
+    }
+
     /// Returns the settings that the engine uses.
     pub(crate) fn engine(&self) -> Result<EngineConfig, ConfigError> {
         Ok(EngineConfig {
@@ -434,7 +435,7 @@ impl NodeConfig {
             region: self.region.clone(),
             node: self.node,
             incarnation: self.incarnation,
-            bootstrap: self.bootstrap,
+            bootstrap: self.founds_by_itself(),
             members: self.initial_members(),
             directory: self.directory()?,
             identity_home: self.identity_home().cloned(),

@@ -16,6 +16,6 @@ pub mod rates;
 mod region;
 mod telemetry;
 
-pub use config::{ConfigError, NodeConfig, founding_ticket::FoundingTicket, invitation::Hex};
+pub use config::{ConfigError, NodeConfig, invitation::Hex};
 pub use kms_raft::is_opening_state;
 pub use node::{NodeError, run_node};

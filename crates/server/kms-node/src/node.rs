@@ -352,9 +352,7 @@ impl Node {
             Ok(config) => config,
             Err(error) => return error.into(),
         };
-        let founding = bootstrap(&config, &self.group, &self.keyring, joining);
-        let ((), founded) = tokio::join!(self.founding.discard_ticket_once_founded(), founding);
-        match founded {
+        match bootstrap(&config, &self.group, &self.keyring, joining).await {
             Ok(()) => std::future::pending().await,
             Err(error) => error.into(),
         }

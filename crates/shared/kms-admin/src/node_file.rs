@@ -24,6 +24,7 @@ pub struct NodeFile {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backup_recipients: Vec<String>,
     pub data_dir: PathBuf,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub bootstrap: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage_interval_s: Option<u64>,

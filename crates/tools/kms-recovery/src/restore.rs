@@ -6,7 +6,7 @@ mod surroundings;
 
 use kms_crypto::RecoveryKey;
 use kms_node::NodeConfig;
-use kms_os::{error::explain, system::OsEntropy, table::escape_text};
+use kms_os::{system::OsEntropy, table::escape_text};
 use kms_region::OrderAuthority;
 use kms_rootkey::RootKeys;
 use kms_types::{Entropy, Incarnation, Timestamp};
@@ -78,19 +78,6 @@ impl Destination {
             notes,
         })
     }
-}
-
-/// Marks the data directory, and stops the configuration at `path` from founding the Region.
-pub fn begin(config: &NodeConfig, path: &Path) -> Result<UnfinishedRestore, RestoreError> {
-    let target = UnfinishedRestore::begin(&config.data_dir);
-    let file = ConfigFile::new(path);
-    file.discard_ticket();
-    // A configuration may be read-only. The marker protects this directory in any case.
-    if let Err(error) = file.disable_bootstrap() {
-        let error = explain(&error);
-        kms_os::say_err!("warning: {error}\nSet `bootstrap = false` in it yourself.");
-    }
-    target
 }
 
 impl Restore {
@@ -234,8 +221,6 @@ impl Restore {
         // This node's comes first: a repeated command copies the identity from it to the others.
         for file in files {
             file.set_incarnation(config.incarnation)?;
-            file.discard_ticket();
-            file.disable_bootstrap()?;
         }
         let node = RestoredNode::open(target, &config, root_keys)?;
         let rebuild = self.plan.rebuild(&self.plan.directory, &*self.verifier);

@@ -13,8 +13,7 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian region found --operator deployment/operator --in eu-west-1
 Start all nodes of the Region first. Run this once, and never from a start script: a Region whose
 data volumes are not mounted looks like a new one. It is refused if a node, another Region or the
-backup location shows that the Region has existed before. It is optional for nodes that start within
-an hour of `meridian init` and can delete their `founding-ticket`.";
+backup location shows that the Region has existed before.";
 
 /// Flags of `region found`.
 #[derive(Debug, Args)]

@@ -82,7 +82,6 @@ pub(super) fn omitted(config: &NodeConfig) -> Vec<String> {
         // Used only to found a Region, or to start an empty node.
         allow_volatile_data_dir: _,
         bootstrap: _,
-        founding_ticket: _,
         identity_home: _,
         invitation: _,
         // Checked below.

@@ -1,10 +1,9 @@
 //! Edits the configurations of a Region's nodes in place, keeping their comments and layout.
 
-use kms_node::{FoundingTicket, NodeConfig};
+use kms_node::NodeConfig;
 use kms_types::{DeploymentId, Incarnation, Region};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
-use toml::Spanned;
 use zeroize::Zeroizing;
 
 use crate::recovered::RestoreError;
@@ -18,7 +17,6 @@ struct Settings {
     deployment: DeploymentId,
     region: Region,
     incarnation: Incarnation,
-    bootstrap: Option<Spanned<bool>>,
 }
 
 impl ConfigFile {
@@ -51,25 +49,6 @@ impl ConfigFile {
         match self.read()?.1.incarnation == new {
             true => Ok(()),
             false => Err(self.error(format!("set its incarnation to {new} yourself"))),
-        }
-    }
-
-    /// Turns `bootstrap = true` into `false`, so that an empty disk does not found the Region.
-    pub(super) fn disable_bootstrap(&self) -> Result<(), RestoreError> {
-        let (mut text, found) = self.read()?;
-        let Some(enabled) = found.bootstrap.filter(|value| *value.get_ref()) else {
-            return Ok(());
-        };
-        text.replace_range(enabled.span(), "false");
-        self.write(&text)
-    }
-
-    /// Deletes the ticket from `init`, so that an empty disk does not found the Region.
-    pub(super) fn discard_ticket(&self) {
-        let ticket = FoundingTicket::beside(&self.0);
-        if let Err(error) = ticket.discard() {
-            let path = ticket.path().display();
-            kms_os::say_err!("warning: cannot delete `{path}`: {error}\nDelete it yourself.");
         }
     }
 
@@ -107,17 +86,19 @@ mod tests {
         let path = dir.path().join("real.toml");
         let link = dir.path().join("link.toml");
         let id = Incarnation::from_random([1; 16]);
-        let text = |value| {
+        let new = Incarnation::from_random([2; 16]);
+        let text = |incarnation| {
             format!(
-                "\u{feff}# bootstrap = true\r\ndeployment = \"{id}\"\r\nregion = \"us-east-1\"\r\n\
-                 incarnation = \"{id}\"\r\nbootstrap={value} # true\r\n"
+                "\u{feff}# kept\r\ndeployment = \"{}\"\r\nregion = \"us-east-1\"\r\n\
+                 incarnation=\"{incarnation}\" # kept\r\n",
+                DeploymentId::from_random([3; 16])
             )
         };
-        fs::write(&path, text(true)).unwrap();
+        fs::write(&path, text(id)).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
         symlink(&path, &link).unwrap();
-        ConfigFile(link).disable_bootstrap().unwrap();
-        assert_eq!(fs::read_to_string(&path).unwrap(), text(false));
+        ConfigFile(link).set_incarnation(new).unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), text(new));
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o640);
     }
 }
