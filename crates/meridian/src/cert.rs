@@ -8,7 +8,7 @@ use futures::future::join_all;
 use kms_admin::{AdminClient, admin_messages as messages, deployment::DeploymentView, operator_of};
 use kms_os::{
     error::{cannot_create, io_error},
-    file::{private_dir, replace_private},
+    file::{replace_private, secret_dir},
     say,
     system::now,
 };
@@ -253,7 +253,7 @@ fn load(dir: &Path) -> Result<Authority, Failure> {
 }
 
 fn authority(args: &AuthorityArgs) -> Result<(), Failure> {
-    private_dir(&args.output)?;
+    secret_dir(&args.output)?;
     let made = Authority::generate(now()).and_then(|authority| authority.write(&args.output));
     made.map_err(cannot_create("the authority"))?;
     let views = View::all(&[args.output.join("ca.pem")])?;
@@ -268,7 +268,7 @@ fn authority(args: &AuthorityArgs) -> Result<(), Failure> {
 }
 
 fn api(args: &ApiArgs) -> Result<(), Failure> {
-    private_dir(&args.output)?;
+    secret_dir(&args.output)?;
     HostAuthority::load(&args.ca_dir)
         .and_then(|authority| authority.issue(&args.hosts, now()))
         .and_then(|issued| issued.write(&args.output, "api"))
@@ -277,7 +277,7 @@ fn api(args: &ApiArgs) -> Result<(), Failure> {
 }
 
 fn api_authority(args: &ApiAuthorityArgs) -> Result<(), Failure> {
-    private_dir(&args.output)?;
+    secret_dir(&args.output)?;
     HostAuthority::generate(&args.hosts, now())
         .and_then(|authority| authority.write(&args.output))
         .map_err(cannot_create("the API authority"))?;
@@ -292,7 +292,7 @@ impl IssueArgs {
     ) -> Result<(), Failure> {
         let authority = load(&self.ca_dir)?;
         trust::check_offline(&authority, &self.output, None)?;
-        private_dir(&self.output)?;
+        secret_dir(&self.output)?;
         let issued = issue(&authority, now()).and_then(|issued| issued.write(&self.output, name));
         issued.map_err(cannot_create(format!("the certificate `{name}`")))?;
         print(self.json, &[self.output.join(format!("{name}.pem"))])

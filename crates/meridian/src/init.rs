@@ -2,7 +2,7 @@
 //! starts as it is. Contacts nobody.
 //!
 //! ```text
-//!   authority/           the recovery kit, and its keys as separate files: belongs on no node
+//!   authority/           the recovery kit and, unless it is sealed, its keys as separate files
 //!   operator/            an operator's certificate, and the first credential of the API
 //!   us-east-1-node-1/    meridian.toml and all that it names, for one machine
 //! ```
@@ -20,7 +20,7 @@ use kms_admin::{
 };
 use kms_os::{
     error::cannot_create,
-    file::{private_dir, write_private},
+    file::{secret_dir, write_private},
     net::with_port,
     say,
     system::{OsEntropy, now},
@@ -157,7 +157,12 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
     kit.contacts = contacts(args, &sites);
     let credential = credential(entropy);
     let operator = args.output.join("operator");
-    kit.write_authority_dir(&args.output.join("authority"))?;
+    let authority = args.output.join("authority");
+    secret_dir(&args.output)?;
+    match args.seal.seals() {
+        true => secret_dir(&authority)?,
+        false => kit.write_authority_dir(&authority)?,
+    }
     kit.write_operator_dir(&operator, &kit.contacts)?;
     let recipient = kit.recipient()?.id().to_string();
     let id = DeploymentId::from_random(entropy.array());
@@ -170,7 +175,7 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
     let regions = sites.into_iter().map(|(site, role)| {
         // The keys of a Region lie with its first node, and are copied from there.
         let home = folder(&args.output, &site.region, 1);
-        private_dir(&home)?;
+        secret_dir(&home)?;
         let issuer = kit.authority.issue_issuer(&site.region, now());
         let written = issuer.and_then(|issuer| issuer.write(&home, "issuer"));
         written.map_err(cannot_create(format!("the issuer of {}", site.region)))?;
@@ -434,9 +439,6 @@ fn print_folders(args: &InitArgs, nodes: &[(String, &String)]) {
         args.output.join("operator").display()
     );
     say!("{}", args.seal.advice(&kit_path(args)));
-    if args.seal.seals() {
-        say!("The other files in `authority` are not sealed: delete them.");
-    }
     if let Some(dir) = args.backup.directory() {
         say!("`{dir}` must exist on each data node before it starts, and be writable by the node.");
     }

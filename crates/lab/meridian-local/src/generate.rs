@@ -41,6 +41,7 @@ pub fn create(
     let ports = ports::choose_except(spec.port, spec.port_count(), emulator, entropy)?;
     private_dir(dir.root())?;
     refuse_foreign(dir)?;
+    kms_os::file::ignore_dir_in_git(dir.root())?;
     let cluster = plan(dir, spec, serving, ports.into_iter(), entropy)?;
     certificates(dir, &cluster)?;
     let seed = Zeroizing::new(hex::encode(

@@ -10,7 +10,7 @@ use kms_admin::access::Contact;
 use kms_crypto::{ShareCount, sha256};
 use kms_os::{
     error::damaged,
-    file::{private_dir, read_secret, write_private},
+    file::{read_secret, secret_dir, write_private},
     system::OsEntropy,
 };
 use kms_pki::authority::{Authority, Issued, hosts::HostAuthority};
@@ -209,7 +209,7 @@ impl SealKitArgs {
                 let (sealed, shares) = sealed.ok_or(RecoveryError::NotAKit(path.to_owned()))?;
                 let dir = shares_dir(path);
                 for (number, share) in (1..=u8::MAX).zip(shares) {
-                    private_dir(&dir)?;
+                    secret_dir(&dir)?;
                     write_private(
                         &dir.join(format!("{number}.share")),
                         share.to_text().as_bytes(),

@@ -4,12 +4,14 @@
 //! atomic and durable.
 
 mod compare;
+mod git;
 mod private;
 mod read;
 mod text;
 mod write;
 
 pub use compare::has_same_bytes;
+pub use git::{GITIGNORE, ignore_dir_in_git, ignore_file_in_git, secret_dir};
 pub use private::{private_dir, replace_private, write_private};
 pub use read::{
     MAX_FILE_BYTES, MAX_TEXT_FILE_BYTES, PrivateFileError, check_secret, read, read_secret,

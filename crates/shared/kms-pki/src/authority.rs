@@ -122,6 +122,7 @@ impl Issued {
             let exists = io::ErrorKind::AlreadyExists;
             return Err(file_error(&certificate)(exists.into()));
         }
+        kms_os::file::ignore_file_in_git(&key).map_err(file_error(&key))?;
         kms_os::file::replace(&pending_key, self.key_pem.as_bytes()).map_err(file_error(&key))?;
         kms_os::file::create(&certificate, self.certificate_pem.as_bytes())
             .map_err(file_error(&certificate))?;

@@ -141,6 +141,7 @@ impl FileProvider {
         let keys = RootKeys::one(RootKey::generate(entropy));
         let text = file_format::encode(&keys);
         kms_os::file::create(&path, &text).map_err(io_error("create", &path))?;
+        kms_os::file::ignore_file_in_git(&path).map_err(io_error("have git ignore", &path))?;
         Ok(Self::new(path))
     }
 

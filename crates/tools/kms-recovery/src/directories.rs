@@ -2,7 +2,7 @@
 
 use kms_os::{
     error::{FileError, io_error},
-    file::{private_dir, write_private},
+    file::{GITIGNORE, secret_dir, write_private},
     net::with_port,
     system::now,
 };
@@ -45,7 +45,7 @@ pub fn write_certificates(
     node: NodeId,
     api: Option<&Issued>,
 ) -> Result<(), RecoveryError> {
-    private_dir(dir)?;
+    secret_dir(dir)?;
     authority
         .issue_node(region, node, now())?
         .write(dir, "node")?;
@@ -78,14 +78,14 @@ pub fn create<E: From<RecoveryError> + From<FileError>>(
     let dir = std::path::absolute(dir).map_err(io_error("find", dir))?;
     let partial = dir.with_added_extension("unfinished");
     remove_tree(&partial)?;
-    private_dir(&partial)?;
+    secret_dir(&partial)?;
     fill(&partial).inspect_err(|_| drop(remove_tree(&partial)))?;
     Ok(kms_os::file::rename(&partial, &dir).map_err(io_error("create", &dir))?)
 }
 
 /// Fails unless the directory is missing or empty.
 pub fn require_empty(dir: &Path) -> Result<(), RecoveryError> {
-    match !dir.exists() || fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_none()) {
+    match !dir.exists() || entries(dir).is_ok_and(|entries| entries.is_empty()) {
         true => Ok(()),
         false => Err(RecoveryError::OutputExists(dir.to_owned())),
     }
@@ -99,10 +99,11 @@ pub fn remove_tree(dir: &Path) -> Result<(), RecoveryError> {
     }
 }
 
-/// Lists a directory in sorted order.
+/// Lists a directory in sorted order, without its `.gitignore`.
 pub fn entries(dir: &Path) -> Result<Vec<PathBuf>, RecoveryError> {
     let paths = fs::read_dir(dir).and_then(|all| all.map(|entry| Ok(entry?.path())).collect());
     let mut paths: Vec<_> = paths.map_err(io_error("read", dir))?;
+    paths.retain(|path: &PathBuf| !path.ends_with(GITIGNORE));
     paths.sort();
     Ok(paths)
 }

@@ -8,7 +8,7 @@ use kms_crypto::Envelope;
 use kms_node::Hex;
 use kms_os::{
     error::{damaged, io_error},
-    file::{private_dir, rename, write_private},
+    file::{private_dir, rename, secret_dir, write_private},
 };
 use kms_state::{Voter, decode, encode};
 use kms_types::{Incarnation, NodeId, Region};
@@ -177,6 +177,7 @@ impl Journal {
 impl OutputDir {
     /// Creates the directory if needed. Fails if another process has locked it.
     pub fn lock(path: &Path) -> Result<Self, RecoveryError> {
+        secret_dir(path)?;
         private_dir(&path.join(WORK))?;
         let lock = File::open(path).map_err(io_error("open", path))?;
         lock.try_lock()

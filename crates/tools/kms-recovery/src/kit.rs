@@ -13,7 +13,7 @@ use kms_admin::{
 use kms_crypto::{RecoveryKey, RecoveryPublic, SigningKey, VerifyingKey};
 use kms_os::{
     error::cannot_create,
-    file::{private_dir, write_private},
+    file::{secret_dir, write_private},
     system::{OsEntropy, now},
 };
 use kms_pki::{
@@ -281,7 +281,7 @@ impl Kit {
 
     /// Writes the files that `--ca-dir` and `--key` of other commands take.
     pub fn write_authority_dir(&self, dir: &Path) -> Result<(), RecoveryError> {
-        private_dir(dir)?;
+        secret_dir(dir)?;
         self.authority.write(dir)?;
         self.api_authority.write(dir)?;
         let others = (1..)
@@ -302,7 +302,7 @@ impl Kit {
         dir: &Path,
         contacts: &[Contact],
     ) -> Result<(), RecoveryError> {
-        private_dir(dir)?;
+        secret_dir(dir)?;
         self.authority
             .issue_operator(now())?
             .write(dir, "operator")?;

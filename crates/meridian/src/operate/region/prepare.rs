@@ -5,7 +5,7 @@ use clap::Args;
 use kms_admin::first_keys::write_region_keys;
 use kms_os::{
     error::{cannot_create, damaged, io_error},
-    file::{private_dir, write_private},
+    file::{secret_dir, write_private},
     say,
     system::{OsEntropy, now},
 };
@@ -90,7 +90,7 @@ pub(super) fn run(args: &PrepareArgs) -> Result<(), Failure> {
     if let Some(authority) = &authority {
         trust::check_offline(authority, &args.output, None)?;
     }
-    private_dir(&args.output)?;
+    secret_dir(&args.output)?;
     let role = if args.witness { "witness" } else { "data" };
     let command = format!("region prepare {} ({role})", args.region);
     let marker = ProgressMarker::new(args.output.join(".unfinished"), &command);

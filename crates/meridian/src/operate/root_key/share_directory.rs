@@ -2,7 +2,7 @@
 
 use kms_os::{
     error::io_error,
-    file::{private_dir, read_secret, write_private},
+    file::{read_secret, secret_dir, write_private},
 };
 use kms_rootkey::{FileProvider, WrittenShare};
 use std::{
@@ -59,7 +59,7 @@ impl ShareDirectory {
 
     /// Writes the shares durably, reads them back, and returns their paths.
     pub(super) fn write(&self, shares: &[WrittenShare]) -> Result<Vec<PathBuf>, Failure> {
-        private_dir(&self.path)?;
+        secret_dir(&self.path)?;
         self.marker.set()?;
         for path in &self.leftovers {
             kms_os::file::remove(path).map_err(io_error("remove", path))?;

@@ -17,9 +17,10 @@ pub fn private_dir(path: &Path) -> Result<(), FileError> {
 }
 
 /// A new file that only its owner may read. A key that is there may protect data: it is never
-/// written over.
+/// written over. Git ignores it.
 pub fn write_private(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    super::create(path, bytes).map_err(io_error("create", path))
+    super::create(path, bytes).map_err(io_error("create", path))?;
+    super::ignore_file_in_git(path).map_err(io_error("have git ignore", path))
 }
 
 /// A file that only its owner may read, in the place of an earlier one that others perhaps could.

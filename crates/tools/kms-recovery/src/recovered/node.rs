@@ -119,7 +119,10 @@ fn signing_key(
         target.create_key_if_missing(path, || {
             let seed = Zeroizing::new(entropy.array::<32>());
             let text = Zeroizing::new(hex::encode(seed.as_slice()));
-            kms_os::file::create(path, text.as_bytes()).map_err(io_error(path))
+            let created = kms_os::file::create(path, text.as_bytes());
+            created
+                .and_then(|()| kms_os::file::ignore_file_in_git(path))
+                .map_err(io_error(path))
         })?;
     }
     let keys = read_signing_keys(path).map_err(|error| RestoreError::SigningKey {
