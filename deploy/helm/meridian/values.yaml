@@ -12,8 +12,9 @@ minReadySeconds: 30
 raiseLevelAfter: ""
 
 # Gives each pod only its own node's Secret. This installs a MutatingAdmissionPolicy, so the cluster
-# must serve that API, and you need the right to create cluster-wide admission policies.
-isolateSecrets: false
+# must serve that API, and you need the right to create cluster-wide admission policies. With
+# `false`, every pod can read the keys of all nodes.
+isolateSecrets: true
 
 image:
   # Required: where you pushed the image that deploy/package builds.

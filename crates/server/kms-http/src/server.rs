@@ -114,14 +114,20 @@ pub async fn serve(
         auth,
         bodies: Budget::new(options.body_budget),
         body_timeout: options.body_timeout,
-        proxies: port.proxies,
+        proxies: port.proxies.clone(),
     };
     let context = Context {
         service,
         calls: Some(calls),
     };
     run(
-        Server::new(Speaks::Api(context), port.tls, options, port.ready),
+        Server::new(
+            Speaks::Api(context),
+            port.tls,
+            options,
+            port.ready,
+            port.proxies,
+        ),
         port.listener,
         shutdown,
     )
@@ -143,7 +149,13 @@ pub async fn serve_health(
         calls: None,
     };
     run(
-        Server::new(Speaks::Api(context), None, options, watch::channel(true).1),
+        Server::new(
+            Speaks::Api(context),
+            None,
+            options,
+            watch::channel(true).1,
+            TrustedProxies::default(),
+        ),
         listener,
         shutdown,
     )
@@ -161,9 +173,15 @@ pub async fn serve_protocol(
         protocol,
         bodies: Budget::new(options.body_budget),
         body_timeout: options.body_timeout,
-        proxies: port.proxies,
+        proxies: port.proxies.clone(),
     };
-    let server = Server::new(Speaks::Other(context), port.tls, options, port.ready);
+    let server = Server::new(
+        Speaks::Other(context),
+        port.tls,
+        options,
+        port.ready,
+        port.proxies,
+    );
     run(server, port.listener, shutdown).await;
 }
 
@@ -220,6 +238,7 @@ struct Server {
     tls: Option<Arc<ApiTls>>,
     options: ServerOptions,
     slots: Slots,
+    proxies: TrustedProxies,
     ready: watch::Receiver<bool>,
     http: Builder<TokioExecutor>,
 }
@@ -241,9 +260,11 @@ impl Server {
         tls: Option<Arc<ApiTls>>,
         options: ServerOptions,
         ready: watch::Receiver<bool>,
+        proxies: TrustedProxies,
     ) -> Self {
         Self {
             ready,
+            proxies,
             context: Arc::new(context),
             tls,
             options,
@@ -271,15 +292,19 @@ impl Server {
 
     async fn talk(
         &self,
-        stream: TcpStream,
-        address: IpAddr,
+        mut stream: TcpStream,
+        peer: IpAddr,
         slot: &Arc<Slot>,
         mut closing: watch::Receiver<bool>,
     ) -> Ended {
         // A missing TCP_NODELAY costs latency only.
         let _ = stream.set_nodelay(true);
-        let opened = tokio::select! {
-            opened = timeout(self.options.stranger_timeout, self.open(stream)) => opened??,
+        let open = async {
+            let address = self.proxies.read_origin(&mut stream, peer).await?;
+            io::Result::Ok((address, self.open(stream).await?))
+        };
+        let (address, opened) = tokio::select! {
+            opened = timeout(self.options.stranger_timeout, open) => opened??,
             _ = closing.wait_for(|closing| *closing) => return Ok(()),
         };
         let Some((stream, tls)) = opened else {

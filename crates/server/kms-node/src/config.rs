@@ -78,8 +78,12 @@ pub struct NodeConfig {
     pub listen: Listen,
     /// The certificate of this node and the authority that signs the deployment's certificates.
     pub tls: TlsFiles,
-    /// TLS settings of the API port. If absent, the port serves plain HTTP.
+    /// TLS settings of the API port. If absent, the port serves plain HTTP, on loopback only.
     pub api_tls: Option<kms_pki::api_tls::TlsFiles>,
+    /// Lets an API port without `[api_tls]` listen beyond loopback, where the network can read
+    /// plaintexts and data keys.
+    #[serde(default)]
+    pub allow_plaintext_api: bool,
     /// The Region's root key; absent on a witness.
     pub root_key: Option<RootKeyConfig>,
     /// PEM file with the root certificate of attestation documents. If absent, requests with a
@@ -111,7 +115,8 @@ pub struct NodeConfig {
     pub xks_endpoints: Vec<XksEndpointConfig>,
     /// Makes this node an external key store for another KMS.
     pub xks_proxy: Option<XksProxyConfig>,
-    /// Addresses or networks of reverse proxies that are trusted to report the client's address.
+    /// Addresses or networks of reverse proxies that are trusted to report the client's address, in
+    /// `X-Forwarded-For` or with version 2 of the PROXY protocol.
     #[serde(default)]
     pub trusted_proxies: Vec<Network>,
     /// The initial identity home. Defaults to the first data Region of the voter list. Used only

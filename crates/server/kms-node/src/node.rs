@@ -194,6 +194,7 @@ pub fn run_node(
             None => Disturbance::none(),
         };
         config.check()?;
+        config.check_api_is_encrypted()?;
         // Before a key is touched (E5). A local supervisor tests this program once for all of its
         // nodes, because the test is a third of a start.
         if config.needs_self_test(std::env::var_os("MERIDIAN_SELF_TESTED").as_deref()) {

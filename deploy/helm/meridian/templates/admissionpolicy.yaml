@@ -6,7 +6,7 @@
 {{- end }}
 {{- end }}
 {{- if not $api }}
-{{- fail "cannot isolate Secrets: this cluster does not serve MutatingAdmissionPolicy. Enable that API, or set isolateSecrets=false" }}
+{{- fail "cannot isolate Secrets: this cluster does not serve MutatingAdmissionPolicy. Enable that API, or set isolateSecrets=false to let every pod read the keys of all nodes" }}
 {{- end }}
 {{- $name := printf "%s.%s.meridian" .Release.Name .Release.Namespace }}
 # A StatefulSet has one pod template, so only admission can give each pod another Secret.

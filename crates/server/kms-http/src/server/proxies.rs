@@ -1,10 +1,15 @@
-//! Who is behind a proxy that ends connections before this port: `X-Forwarded-For` and
-//! `X-Forwarded-Proto`, believed from the networks that the configuration names and from nobody
-//! else, since anybody can send them.
+//! Finds the client behind a proxy: from the PROXY protocol if the proxy passes TLS through, and
+//! from `X-Forwarded-For` and `X-Forwarded-Proto` if it ends TLS. Anyone can send these, so only
+//! the configured networks are believed.
 
 use http::{HeaderMap, HeaderName};
 use kms_types::Network;
-use std::net::{IpAddr, SocketAddr};
+use proxy_header::{ParseConfig, ProxyHeader};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+};
+use tokio::{io::AsyncReadExt, net::TcpStream};
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -21,6 +26,31 @@ impl TrustedProxies {
 
     fn is_trusted(&self, address: IpAddr) -> bool {
         self.0.iter().any(|network| network.contains(address))
+    }
+
+    /// Consumes a trusted peer's header of the PROXY protocol, version 2, and returns the client's
+    /// address. Without such a header, or in a health check, that is `peer`.
+    pub(super) async fn read_origin(
+        &self,
+        stream: &mut TcpStream,
+        peer: IpAddr,
+    ) -> io::Result<IpAddr> {
+        // Neither TLS nor HTTP begins with a carriage return.
+        let mut first = [0];
+        if !self.is_trusted(peer) || stream.peek(&mut first).await? == 0 || first != *b"\r" {
+            return Ok(peer);
+        }
+        // No byte beyond the header may be taken: the handshake follows it.
+        let mut start = [0; 16];
+        stream.read_exact(&mut start).await?;
+        let [.., high, low] = start;
+        let mut rest = vec![0; u16::from_be_bytes([high, low]).into()];
+        stream.read_exact(&mut rest).await?;
+        let bytes = [&start, rest.as_slice()].concat();
+        let (header, _) =
+            ProxyHeader::parse(&bytes, ParseConfig::default()).map_err(io::Error::other)?;
+        let client = header.proxied_address();
+        Ok(client.map_or(peer, |client| client.source.ip().to_canonical()))
     }
 
     /// The client behind `peer`. Each proxy adds its own peer at the end, so that the list is read

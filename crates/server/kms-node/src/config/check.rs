@@ -87,6 +87,13 @@ pub enum ConfigError {
          one of the two settings"
     )]
     PlainBesideCertificates,
+    /// The API would be readable on the network.
+    #[error(
+        "without [api_tls], the API at {0} would send plaintexts and data keys unencrypted. Add \
+         that table, with a certificate from `meridian cert api`. If the network itself is \
+         encrypted, add `allow_plaintext_api = true` at the top of the configuration"
+    )]
+    PlaintextApi(SocketAddr),
     /// Names that nobody is asked for.
     #[error("client_names needs client_ca, the certificate authority of these clients")]
     NamesWithoutAuthority,
@@ -115,6 +122,16 @@ impl NodeConfig {
         let of_proxy = self.xks_proxy.iter().map(|proxy| &proxy.tls);
         of_proxy.chain(&self.api_tls).try_for_each(check_clients)?;
         self.check_settings()
+    }
+
+    /// Only a node that starts is refused, so that `recover` can still read its configuration.
+    pub(crate) fn check_api_is_encrypted(&self) -> Result<(), ConfigError> {
+        let is_private = self.listen.api.ip().to_canonical().is_loopback();
+        let has_secrets = self.role == Role::Data;
+        match has_secrets && self.api_tls.is_none() && !is_private && !self.allow_plaintext_api {
+            true => Err(ConfigError::PlaintextApi(self.listen.api)),
+            false => Ok(()),
+        }
     }
 
     fn check_key_stores(&self) -> Result<(), String> {

@@ -243,3 +243,28 @@ fn backups_are_made_every_hour_and_kept_for_two_days_unless_it_says_otherwise() 
         assert!(with(wrong).is_err(), "{wrong}");
     }
 }
+
+#[test]
+fn plain_http_beyond_loopback_must_be_accepted_by_name() {
+    let mut config = node(Some(("local = { virtual_clock = true }", ""))).unwrap();
+    assert_eq!(config.check_api_is_encrypted(), Ok(()));
+    for address in ["0.0.0.0:1", "[::]:1", "10.0.0.1:1"] {
+        config.listen.api = address.parse().unwrap();
+        config.allow_plaintext_api = false;
+        let refusal = config.check_api_is_encrypted().unwrap_err().to_string();
+        assert!(
+            refusal.contains("`allow_plaintext_api = true`"),
+            "{refusal}"
+        );
+        config.allow_plaintext_api = true;
+        assert_eq!(config.check_api_is_encrypted(), Ok(()));
+    }
+}
+
+#[test]
+fn bootstrap_founds_nothing_in_production() {
+    let mut config = node(Some(("node = 1", "node = 1\nbootstrap = true"))).unwrap();
+    assert!(config.engine().unwrap().bootstrap);
+    config.local = None;
+    assert!(!config.engine().unwrap().bootstrap);
+}

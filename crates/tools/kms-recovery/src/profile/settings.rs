@@ -100,6 +100,7 @@ pub(super) fn omitted(config: &NodeConfig) -> Vec<String> {
                 issuer,
             },
         api_tls,
+        allow_plaintext_api: _,
         root_key,
         backup,
         backup_recipients,
