@@ -248,7 +248,10 @@ pub async fn run(command: &CertCommand) -> Result<(), Failure> {
 }
 
 fn load(dir: &Path) -> Result<Authority, Failure> {
-    let what = format!("certificates with the authority in `{}`", dir.display());
+    let mut what = format!("certificates with the authority in `{}`", dir.display());
+    if dir.join(crate::kit::file::FILE).exists() && !dir.join("ca.key").exists() {
+        what.push_str(" until `meridian kit unpack` has taken it out of the recovery kit");
+    }
     Ok(Authority::load(dir).map_err(cannot_create(what))?)
 }
 

@@ -51,7 +51,7 @@ use crate::{
 
 /// Examples of the command.
 pub const EXAMPLES: &str = "Examples:
-  meridian init --output ./deployment \\
+  meridian init --output ./deployment --backup-to /var/backups/meridian \\
       --region us-east-1=10.1.0.11,10.1.0.12,10.1.0.13 \\
       --region eu-west-1=10.2.0.11,10.2.0.12,10.2.0.13 --witness eu-central-1=10.3.0.11
   meridian init --output ./deployment --region us-east-1=10.1.0.11,10.1.0.12,10.1.0.13 \\
@@ -118,6 +118,8 @@ fn api_name(text: &str) -> Result<ApiName, String> {
 struct Configuration<'a> {
     #[serde(flatten)]
     node: NodeFile,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    no_backups: bool,
     backup: Option<BackupTable<'a>>,
 }
 
@@ -203,7 +205,12 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
             if backup.is_some() {
                 kit.write_recipient(&home)?;
             }
-            let text = toml::to_string(&Configuration { node: file, backup });
+            let no_backups = args.backup.no_backups && region.role == Role::Data;
+            let text = toml::to_string(&Configuration {
+                node: file,
+                no_backups,
+                backup,
+            });
             let text = text.map_err(cannot_create("a node's configuration"))?;
             let path = home.join("meridian.toml");
             // Last: a folder with it has everything else.
@@ -441,9 +448,6 @@ fn print_folders(args: &InitArgs, nodes: &[(String, &String)]) {
     say!("{}", args.seal.advice(&kit_path(args)));
     if let Some(dir) = args.backup.directory() {
         say!("`{dir}` must exist on each data node before it starts, and be writable by the node.");
-    }
-    if args.backup.table().is_none() {
-        say!("No backups are configured (--backup-to). Without one, lost disks mean lost keys.");
     }
 }
 

@@ -2,8 +2,10 @@
 //! (docs/operate/recovery.md).
 
 mod args;
+mod restrictions;
 
 pub(crate) use args::{CarryArgs, EXAMPLES, RecoverArgs};
+pub(crate) use restrictions::RestrictionArgs;
 
 use kms_admin::confirm::{ConfirmArgs, Cost};
 use kms_os::{say, system::now, table::escape_text};
@@ -52,13 +54,14 @@ pub(crate) async fn run(args: RecoverArgs) -> Result<(), Failure> {
         OutputDir::lock(dir)?.publish()?;
         return finish(&args, &kit, dir, &journal).await;
     }
+    let seal = args.restrictions.seal()?;
     let mut plan = plan(&args, &kit).await?;
     if !args.json {
         say!("{}", plan.text(now()));
     }
     let dir = confirm(&args, &plan)
         .inspect_err(|_| answer(&args, &plan.as_json(), "planned", None, &[]))?;
-    let journal = write::run(&OutputDir::lock(dir)?, &mut kit, &mut plan).await?;
+    let journal = write::run(&OutputDir::lock(dir)?, &mut kit, &mut plan, seal.as_ref()).await?;
     drop(plan);
     finish(&args, &kit, dir, &journal).await
 }
@@ -72,6 +75,7 @@ fn confirm<'a>(args: &'a RecoverArgs, plan: &Plan) -> Result<&'a Path, Failure> 
     {
         return Err(RecoveryError::NeedsUnsafe(alone.clone()).into());
     }
+    plan.check_restrictions()?;
     let dir = args
         .output
         .as_deref()
@@ -101,6 +105,14 @@ async fn finish(
     );
     for (name, address) in journal.nodes() {
         kms_os::say_err!("  {}  to {address}", dir.join(name).display());
+    }
+    if args.restrictions.seals() {
+        kms_os::say_err!(
+            "The root keys are sealed. Start the nodes with their passphrase or tokens, or run \
+             `meridian root-key unlock --operator {}`. Any shares are in `REGION-shares`: give \
+             each to another person.",
+            dir.join("operator").display()
+        );
     }
     if args.no_wait {
         answer(args, &journal.plan, "written", None, &[]);
@@ -164,7 +176,7 @@ async fn check(
             dir.join("operator").display()
         );
         say!(
-            "The node directories in `{}` hold unsealed keys. Keep any that a node runs from, and \
+            "The node directories in `{}` hold secret keys. Keep any that a node runs from, and \
              delete those that you have copied to their hosts.",
             dir.display()
         );

@@ -9,8 +9,9 @@ use kms_recovery::{
     recovered::{Recovered, RestoreError, UnfinishedRestore},
     request::RecoveryRequest,
     restore::{self, Destination, Restore, Restored, new_incarnation},
+    seal::NewSeal,
 };
-use kms_rootkey::{FileProvider, RootKeyProvider, RootKeys};
+use kms_rootkey::{FileProvider, Opener, RootKeyProvider, RootKeys};
 use kms_types::{Region, Timestamp, limits::MOST_CLOCK_STEP_MS};
 use meridian_local::layout::{DataDir, RESTORE_WARNING};
 use serde_json::{Value, json};
@@ -23,7 +24,7 @@ use crate::{
     backup::{describe, left_out, read_key, text},
     failure::Failure,
     opener::OpenerArgs,
-    recover::CarryArgs,
+    recover::{CarryArgs, RestrictionArgs},
     server,
 };
 
@@ -60,6 +61,8 @@ pub struct RestoreArgs {
     history: Option<String>,
     #[command(flatten)]
     carry: CarryArgs,
+    #[command(flatten)]
+    restrictions: RestrictionArgs,
     /// The private key of one of the backup's recipients.
     #[arg(long, value_name = "FILE", requires = "files")]
     key: Option<PathBuf>,
@@ -115,8 +118,9 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
         histories: Vec::from_iter(args.history.clone()),
         keys_disabled: args.keys_disabled,
         confirm: args.plan.clone(),
-        ..args.carry.request()
+        ..args.restrictions.add_to(args.carry.request())
     };
+    let mut seal = args.restrictions.seal()?;
     let key = args.key.as_deref().map(read_key).transpose()?.map(Arc::new);
     let found = match key.as_slice() {
         [] => read_disk(args, &config)?,
@@ -129,7 +133,7 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let destination = Destination::new(&found, config.clone(), &args.config, &args.others).await;
     let mut destination =
         destination.map_err(|error| advise(error, &args.config, about.voters.len() > 1))?;
-    destination.root_keys = root_keys(args, &config, is_confirmed)?;
+    destination.root_keys = root_keys(args, &config, is_confirmed, &mut seal)?;
     let planned = Restore::plan(&request, found, key.as_slice(), destination).await?;
 
     let mut answer = planned.as_json();
@@ -156,10 +160,13 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
             data_dir: config.data_dir,
         });
     };
-    let restored = planned.execute(args.plan.as_deref(), target?, now())?;
+    let restored = planned
+        .execute(args.plan.as_deref(), seal.as_ref(), target?, now())
+        .await?;
     if let Value::Object(fields) = &mut answer {
         fields.insert("made".into(), json!(restored.made));
         fields.insert("scheduled".into(), json!(restored.scheduled));
+        fields.insert("shares".into(), json!(restored.shares));
     }
     say::answer(args.json, &answer, || {
         say!("{}", done(&config, &restored, about.region_time))
@@ -172,13 +179,22 @@ fn root_keys(
     args: &RestoreArgs,
     config: &NodeConfig,
     is_confirmed: bool,
+    seal: &mut Option<NewSeal>,
 ) -> Result<Option<RootKeys>, Failure> {
     let Some(configured) = config.root_key.as_ref().filter(|it| it.file.exists()) else {
         return Ok(None);
     };
+    let file = FileProvider::new(&configured.file);
+    if seal.is_some() && file.is_sealed()? {
+        // An interrupted run may have sealed it with the new passphrase.
+        let passphrase = seal.take().and_then(|it| it.passphrase);
+        let opened = passphrase.and_then(|it| file.opened_by(&Opener::Passphrase(it)).ok());
+        let opened = opened.ok_or(RecoveryError::AlreadySealed(configured.file.clone()))?;
+        return Ok(Some(opened.root_keys()?));
+    }
     Ok(match is_confirmed {
         true => Some(args.opener.open_configured(configured)?.root_keys()?),
-        false => FileProvider::new(&configured.file).root_keys().ok(),
+        false => file.root_keys().ok(),
     })
 }
 
@@ -255,6 +271,12 @@ fn done(config: &NodeConfig, restored: &Restored, state_at: Timestamp) -> String
         text.push_str(&format!(
             "\n`{}` was missing and has been generated: the other nodes need it too",
             path.display()
+        ));
+    }
+    if let Some(dir) = &restored.shares {
+        text.push_str(&format!(
+            "\nGive each share in `{}` to another person, and delete it here",
+            dir.display()
         ));
     }
     if now().millis_since(state_at) > MOST_CLOCK_STEP_MS {

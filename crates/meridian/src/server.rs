@@ -223,7 +223,7 @@ pub async fn run(
     config.listen.health = args.listen_health.or(config.listen.health);
     config.listen.cluster = args.listen_cluster.unwrap_or(config.listen.cluster);
     config.log = args.log.clone().or(config.log);
-    config.profile = Some(serde_json::to_string(&Profile::of(&args.config, &config)?)?);
+    config.profile = Some(Profile::of(&args.config, &config)?.into_source(config.clone()));
     let public_kit = args.config.with_file_name(public::FILE);
     if public_kit.exists() {
         let warn =

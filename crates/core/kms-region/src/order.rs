@@ -86,6 +86,11 @@ pub enum OrderedAction {
     },
     /// Lets a node that was removed sign backups again.
     ReadmitNode(NodeReadmission),
+    /// Gives a node audit records of an earlier incarnation of its Region.
+    ImportAudit {
+        /// The SHA-256 of the encoded piece.
+        digest: [u8; 32],
+    },
 }
 
 /// Tells operators' signatures from others; nothing in here knows certificates.
@@ -171,6 +176,7 @@ impl Order {
             | OrderedAction::Deployment(_)
             | OrderedAction::RescueKey { .. }
             | OrderedAction::RestoreSecrets { .. }
+            | OrderedAction::ImportAudit { .. }
             | OrderedAction::ReadmitNode(_) => false,
         }
     }

@@ -67,6 +67,8 @@ impl Level {
 
     /// Audit records are written to the backup location.
     pub const AUDIT_IN_BACKUPS: Self = Self(9);
+    /// A Region remembers which key material its newest manual backup has.
+    pub const MANUAL_BACKUP_MARK: Self = Self(9);
 
     /// The newest level of the previous release, and the lowest at which this one serves.
     pub const FLOOR: Self = Self(8);

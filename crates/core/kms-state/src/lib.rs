@@ -79,7 +79,7 @@ pub use rules::{Applying, LeaderRules, Rules, Sound, StopRules, VoterRules};
 pub use service_event::{Requested, ServiceAct, ServiceEvent, ServiceEventId};
 pub use small_map::SmallMap;
 pub use state::{
-    AuditDraft, AuditEventId, Deadline, History, HistoryOrigin, IdentityConfirmations,
+    AuditDraft, AuditEventId, BackupMark, Deadline, History, HistoryOrigin, IdentityConfirmations,
     IdentityProof, IdentitySafety, InStore, NodeReadmission, Notice, OutboxEntry, Restoration,
     RestorationEffect, RestoredKeys, RestoredPlace, SeenRole, SeenState, State, StateTable,
     Takeover, named_grant_id,

@@ -46,7 +46,7 @@ pub use identity_safety::{IdentityConfirmations, IdentitySafety};
 pub use key_stores::InStore;
 pub use keys::Deadline;
 pub(crate) use meta::{DirectoryRegister, Meta};
-pub use notices::Notice;
+pub use notices::{BackupMark, Notice};
 pub(crate) use proposals::Remembered;
 pub use readmissions::NodeReadmission;
 pub use restoration::{Restoration, RestoredKeys, RestoredPlace};

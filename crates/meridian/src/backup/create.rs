@@ -2,11 +2,17 @@
 
 use clap::Args;
 use futures::{StreamExt, stream};
-use kms_admin::{AdminError, BackupParts, admin_messages as messages, backup::receive};
+use kms_admin::{
+    AdminClient, AdminError, BackupParts, admin_messages as messages, backup::receive,
+};
 use kms_node::backup::{
     About, Archive, Location, SealedBackup, local_recipient_advice, read_recipient,
 };
-use kms_os::{error::io_error, say, system::now};
+use kms_os::{
+    error::{explain, io_error},
+    say,
+    system::now,
+};
 use kms_recovery::{
     aws,
     backup::manual::{EarlierBackups, ManualBackup, Pruned, encoded_position},
@@ -63,7 +69,7 @@ struct Taken {
     bytes: u64,
     /// How many older ones had to go.
     removed: usize,
-    lacks_settings: bool,
+    notes: BackupNotes,
 }
 
 pub(super) async fn run(args: &CreateArgs) -> Result<(), Failure> {
@@ -72,7 +78,11 @@ pub(super) async fn run(args: &CreateArgs) -> Result<(), Failure> {
         about,
         bytes,
         removed,
-        lacks_settings,
+        notes: BackupNotes {
+            lacks_settings,
+            mark,
+            ..
+        },
     } = match &args.output {
         Location::Folder(path) if !path.is_dir() => to_file(args, path).await?,
         place => to_archive(args, aws::open(place.clone())?).await?,
@@ -93,6 +103,22 @@ pub(super) async fn run(args: &CreateArgs) -> Result<(), Failure> {
         ),
         false => say!("`{file}`, {} KiB: {}", bytes.div_ceil(1024), text(&about)),
     }
+    if let Some(mark) = mark {
+        let request = messages::RecordBackupRequest { mark };
+        let record =
+            async |leader: &mut AdminClient| Ok(leader.record_backup(request.clone()).await?);
+        if let Err(error) = args
+            .access
+            .open()?
+            .command(args.region.as_ref(), record)
+            .await
+        {
+            kms_os::say_err!(
+                "The backup is stored, but the Region's alarm does not count it: {}",
+                explain(&error)
+            );
+        }
+    }
     Ok(())
 }
 
@@ -101,6 +127,7 @@ struct BackupNotes {
     /// Those of `earlier_positions` that it continues.
     continued_positions: Vec<Vec<u8>>,
     lacks_settings: bool,
+    mark: Option<Vec<u8>>,
 }
 
 async fn request(
@@ -131,6 +158,7 @@ async fn request(
     let notes = BackupNotes {
         continued_positions: std::mem::take(&mut first.continued_positions),
         lacks_settings: first.lacks_settings,
+        mark: first.mark.take(),
     };
     Ok((stream::iter([Ok(first)]).chain(parts).boxed(), notes))
 }
@@ -142,15 +170,15 @@ async fn to_archive(args: &CreateArgs, archive: Archive) -> Result<Taken, Failur
     };
     let positions = earlier.iter().flat_map(EarlierBackups::positions);
     let positions: Vec<Vec<u8>> = positions.collect();
-    let (backup, (name, bytes), lacks_settings) = loop {
+    let (backup, (name, bytes), notes) = loop {
         let (parts, notes) = request(args, positions.clone()).await?;
         let received = Received::begin(parts, progress()).await?;
         let backup = ManualBackup {
             about: received.about.clone(),
-            continued_positions: notes.continued_positions,
+            continued_positions: notes.continued_positions.clone(),
         };
         match backup.store(&archive, received).await? {
-            Some(stored) => break (backup, stored, notes.lacks_settings),
+            Some(stored) => break (backup, stored, notes),
             None => kms_os::say_err!("another backup took the same name first; starting again"),
         }
     };
@@ -171,7 +199,7 @@ async fn to_archive(args: &CreateArgs, archive: Archive) -> Result<Taken, Failur
         about: backup.about,
         bytes,
         removed,
-        lacks_settings,
+        notes,
     })
 }
 
@@ -182,7 +210,7 @@ async fn to_file(args: &CreateArgs, path: &Path) -> Result<Taken, Failure> {
     let (file, bytes) = receive(parts, path, progress()).await?;
     let backup = ManualBackup {
         about: read_about(file.temporary_path())?,
-        continued_positions: notes.continued_positions,
+        continued_positions: notes.continued_positions.clone(),
     };
     // Another command may have written the file since this one began.
     if !read_about(path).is_ok_and(|present| backup.continues(&present)) {
@@ -194,7 +222,7 @@ async fn to_file(args: &CreateArgs, path: &Path) -> Result<Taken, Failure> {
         about: backup.about,
         bytes,
         removed: 0,
-        lacks_settings: notes.lacks_settings,
+        notes,
     })
 }
 

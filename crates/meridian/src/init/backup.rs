@@ -1,6 +1,6 @@
 //! The `[backup]` table that `init` writes.
 
-use clap::{Args, value_parser};
+use clap::{ArgGroup, Args, value_parser};
 use kms_admin::access::BACKUP_RECIPIENT;
 use kms_node::backup::Location;
 use serde::Serialize;
@@ -8,11 +8,16 @@ use std::num::NonZeroU32;
 
 /// Flags of `init` about continuous backups. The fields are named as in the table.
 #[derive(Debug, Args, Serialize)]
+#[command(group = ArgGroup::new("backups").required(true).args(["to", "no_backups"]))]
 pub(super) struct BackupArgs {
     /// Back up each data Region continuously, to s3://BUCKET/PREFIX or to the absolute path of a
     /// directory that must exist on the nodes. The systemd unit can write to /var/backups/meridian.
     #[arg(long = "backup-to", value_name = "DIR|S3", value_parser = location)]
     to: Option<String>,
+    /// Accept that lost disks lose every key.
+    #[arg(long)]
+    #[serde(skip)]
+    pub(super) no_backups: bool,
     /// Seconds between full backups [default: 3600].
     #[arg(long = "backup-every-s", value_name = "SECONDS", requires = "to")]
     #[arg(value_parser = value_parser!(u64).range(1..=604_800))]

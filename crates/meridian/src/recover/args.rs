@@ -6,10 +6,12 @@ use kms_os::span::Span;
 use kms_recovery::{
     directories::parse_host,
     request::{LostRegion, RecoveryRequest},
+    restrictions::read_certificates,
 };
 use kms_types::Region;
 use std::path::PathBuf;
 
+use super::RestrictionArgs;
 use crate::{kit::file::KitArgs, opener::OpenerArgs};
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -17,7 +19,7 @@ pub(crate) const EXAMPLES: &str = "Examples:
   meridian recover /backups --kit recovery.kit --lost us-east-1 --output ./recovered
   meridian recover --kit recovery.kit --lost us-east-1 --disk ./us-east-1-node-3 --output ./recovered
   meridian recover /backups --kit recovery.kit --lost us-east-1 --output ./second-attempt \\
-      --history NAME --carry-keys --carry-denials             keep the keys of both histories
+      --history NAME --carry-keys                             keep the keys of both histories
   meridian recover s3://backups/kms --kit recovery.kit --output ./recovered \\
       --lost us-east-1=10.5.0.11,10.5.0.12,10.5.0.13 --lost eu-west-1=10.6.0.11 --lost eu-central-1=10.7.0.11
 
@@ -50,6 +52,14 @@ pub(crate) struct RecoverArgs {
     pub(super) histories: Vec<String>,
     #[command(flatten)]
     carry: CarryArgs,
+    #[command(flatten)]
+    pub(super) restrictions: RestrictionArgs,
+    /// A PEM file with the authority of clients' certificates [default: the one in the backups].
+    #[arg(long, value_name = "FILE", value_parser = |path: &str| read_certificates(path.as_ref()))]
+    client_ca: Option<String>,
+    /// A name that a client's certificate may have. May be repeated [default: those in the backups].
+    #[arg(long = "client-name", value_name = "NAME")]
+    client_names: Vec<String>,
     /// Rebuild this lost Region although it has no backup or disk. May be repeated.
     #[arg(long, value_name = "REGION")]
     pub(super) without_backup: Vec<Region>,
@@ -82,7 +92,7 @@ pub(crate) struct RecoverArgs {
     pub(super) timeout: Span,
     /// Recover all Regions on loopback addresses, report the time, and delete the result. It never
     /// contacts the deployment's nodes, and writes no backups.
-    #[arg(long, conflicts_with_all = ["lost", "peers", "unsafe_in", "backup_to", "confirm", "no_wait"])]
+    #[arg(long, conflicts_with_all = ["lost", "peers", "unsafe_in", "backup_to", "confirm", "no_wait", "seal", "client_ca", "client_names"])]
     pub(super) rehearse: bool,
     /// Let a rehearsal pass although a backup is signed under an authority that the kit does not
     /// know. In a real recovery, you accept that by confirming the plan.
@@ -94,7 +104,7 @@ pub(crate) struct RecoverArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(group = clap::ArgGroup::new("carry").multiple(true).args(["carry_keys", "carry_key", "carry_denials"]))]
+#[command(group = clap::ArgGroup::new("carry").multiple(true).args(["carry_keys", "carry_key", "carry_denials", "carry_from", "drop_denials_of"]))]
 pub(crate) struct CarryArgs {
     /// Also recover the keys and key materials that other histories made. Keys arrive disabled,
     /// with the default policy; materials of existing keys only decrypt.
@@ -103,13 +113,17 @@ pub(crate) struct CarryArgs {
     /// Like --carry-keys, for one key. May be repeated.
     #[arg(long, value_name = "KEY_ID")]
     carry_key: Vec<kms_types::KeyId>,
-    /// Also apply other histories' key stops, disabled states, deletions of access keys, retired
-    /// secrets and reported thefts.
+    /// Apply other histories' key stops, disabled states, revoked grants and access keys, retired
+    /// secrets and reported thefts. This is the default.
     #[arg(long)]
     carry_denials: bool,
+    /// Leave the denials of this history behind, and those of the Regions that ran with it, as for
+    /// a lab's copy. May be repeated.
+    #[arg(long, value_name = "NAME")]
+    drop_denials_of: Vec<String>,
     /// Carry only from this history and the Regions that ran with it [default: all others that show
     /// no sign of forgery]. May be repeated.
-    #[arg(long, value_name = "NAME", requires = "carry")]
+    #[arg(long, value_name = "NAME")]
     carry_from: Vec<String>,
 }
 
@@ -120,6 +134,7 @@ impl CarryArgs {
             carry_keys: self.carry_keys,
             carry_key: self.carry_key.clone(),
             carry_denials: self.carry_denials,
+            drop_denials_of: self.drop_denials_of.clone(),
             ..RecoveryRequest::default()
         }
     }
@@ -142,7 +157,9 @@ impl RecoverArgs {
             confirm: self.confirm.clone(),
             rehearse: self.rehearse,
             accept_unknown_authority: self.accept_unknown_authority,
-            ..self.carry.request()
+            client_ca: self.client_ca.clone(),
+            client_names: self.client_names.clone(),
+            ..self.restrictions.add_to(self.carry.request())
         }
     }
 }

@@ -25,6 +25,7 @@ pub use log::active_file::ActiveTail;
 pub use log::{AuditLog, AuditOptions, AuditStats};
 pub use record::deletion::DELETED;
 pub use record::event::{Event, ServiceEvent};
+pub use record::import::{IMPORTED, ImportedLog};
 pub use record::members::human_date;
 pub use record::shared_event::as_delivered_to;
 pub use record::user_identity::{SessionIssuer, UserIdentity};
@@ -33,10 +34,11 @@ pub use search::{
     Answer, CopiedLog, Coverage, Event as FoundEvent, Events, Filter, Holdings, Page, Position,
     Question, Requests, Search, Term, TermKind, Use, Uses, unanswered_logs,
 };
-pub use store::full_file::{FullFile, MOST_FILE_BYTES};
+pub use store::full_file::{FullFile, Lines, MOST_FILE_BYTES};
 pub use store::gap::Gap;
 pub use store::record_tree::Growth;
 pub use store::scrub::Scrub;
+pub use store::slice::{checksum_slice, compress_slice, decompress_slice};
 pub use store::verify::{Problem, Verdict, verify};
 pub use witness::copies::{Copies, CopyError, Part};
 pub use witness::memory::{Memory, MemoryError};

@@ -5,6 +5,7 @@
 mod builder;
 pub(crate) mod deletion;
 pub(crate) mod event;
+pub(crate) mod import;
 pub(crate) mod members;
 pub(crate) mod shared_event;
 #[cfg(test)]

@@ -7,6 +7,7 @@ pub(crate) mod gap;
 pub(crate) mod listing;
 pub(crate) mod record_tree;
 pub(crate) mod scrub;
+pub(crate) mod slice;
 pub(crate) mod tree_file;
 pub(crate) mod verify;
 pub(crate) mod watermark;

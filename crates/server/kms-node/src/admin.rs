@@ -63,6 +63,7 @@ pub(crate) struct Admin {
     pub(crate) operators: Arc<OperatorOrders>,
     pub(crate) audit: AuditLog,
     pub(crate) audit_feed: AuditFeed,
+    pub(crate) audit_copies: Arc<kms_audit::Copies>,
     pub(crate) audit_scrub: Arc<AuditScrub>,
     pub(crate) space: Arc<Space>,
     pub(crate) certificates: Arc<Certificates>,
@@ -488,6 +489,14 @@ impl AdminHandler for Admin {
             self.take_secrets(request),
         )
         .await
+    }
+
+    async fn record_backup(&self, request: pb::RecordBackupRequest) -> Reply<pb::ChangeReply> {
+        self.note_backup(request).await
+    }
+
+    async fn import_audit(&self, request: pb::ImportAuditRequest) -> Reply<pb::ImportAuditReply> {
+        self.take_audit_records(request).await
     }
 
     async fn check_recovery(

@@ -1,5 +1,7 @@
 //! Writes, copies, countersigns and queries the audit log.
 
+mod archive;
+pub(crate) mod backups;
 pub(crate) mod change;
 pub(crate) mod completion;
 pub(crate) mod copies;

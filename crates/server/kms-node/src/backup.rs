@@ -5,11 +5,13 @@
 //! Deliberately absent: the form of the file (kms-backup), where it is kept (kms-archive), and what
 //! a Region does with one that it gets (kms-recovery).
 
+pub mod audit_segment;
 mod catalog;
 pub mod chain;
 pub mod content;
 pub mod evidence;
 mod local_key;
+pub(crate) mod manual;
 pub mod retention;
 mod scheduled;
 pub mod signature;
@@ -63,6 +65,20 @@ impl Source {
         entropy: &mut dyn Entropy,
         out: impl Write,
     ) -> Result<(BackupKey, BackupId), BackupError> {
+        let state = |out: &mut dyn Write| match &self.since {
+            None => self.applied.write_to(out),
+            Some((earlier, _)) => self.applied.write_changes_since(earlier, out),
+        };
+        self.write_content(state, entropy, out)
+    }
+
+    /// Signs and encrypts `content` in place of the state.
+    pub(crate) fn write_content(
+        &self,
+        content: impl Fn(&mut dyn Write) -> io::Result<()>,
+        entropy: &mut dyn Entropy,
+        out: impl Write,
+    ) -> Result<(BackupKey, BackupId), BackupError> {
         let key = BackupKey::generate(entropy);
         let sealed = self.recipients.iter().map(|recipient| {
             Ok(SealedKey {
@@ -87,12 +103,8 @@ impl Source {
             Some((_, base)) => BackupWriter::begin_changes(out, &key, &header, base)?,
         };
         let id = writer.id();
-        let content = |out: &mut dyn Write| match &self.since {
-            None => self.applied.write_to(out),
-            Some((earlier, _)) => self.applied.write_changes_since(earlier, out),
-        };
         if let Some(signer) = &self.signer {
-            signature::write(signer, id, content, &mut writer)?;
+            signature::write(signer, id, &content, &mut writer)?;
         }
         content(&mut writer)?;
         writer.finish()?;

@@ -70,7 +70,7 @@ pub struct NodeConfig {
     pub kit_registration: Option<kms_state::SignedOrder>,
     /// The settings and accounts that backups carry for `meridian recover`.
     #[serde(skip)]
-    pub profile: Option<String>,
+    pub profile: Option<ProfileSource>,
     /// The log level, or levels per module. Reloaded on SIGHUP.
     #[serde(default)]
     pub log: Option<String>,
@@ -134,6 +134,9 @@ pub struct NodeConfig {
     /// Automatic backups. Disabled if absent, and on a witness.
     #[serde(default)]
     pub backup: Option<BackupConfig>,
+    /// Accepts that lost disks lose the keys, and so ends the alarm about keys without a backup.
+    #[serde(default)]
+    pub no_backups: bool,
     /// Settings of a local cluster for development and tests. All addresses must be loopback. The
     /// table cannot be added or removed once the Region is founded.
     pub local: Option<LocalConfig>,
@@ -183,6 +186,16 @@ pub struct NodeConfig {
     /// The timing of leader elections.
     #[serde(default)]
     pub election: kms_raft::ElectionTiming,
+}
+
+/// Returns the node's profile. It reads the files that the node reloads, and so may block.
+#[derive(Clone)]
+pub struct ProfileSource(pub std::sync::Arc<dyn Fn() -> Option<String> + Send + Sync>);
+
+impl fmt::Debug for ProfileSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ProfileSource(..)")
+    }
 }
 
 fn default_audit_compress() -> bool {
@@ -431,6 +444,11 @@ impl NodeConfig {
     /// An unmounted volume looks like a first start, which only a test can afford.
     pub(crate) fn founds_by_itself(&self) -> bool {
         self.bootstrap && self.local.is_some()
+    }
+
+    /// Returns `true` if only manual backups can keep this node's keys from being lost.
+    pub(crate) fn needs_manual_backups(&self) -> bool {
+        self.role == Role::Data && self.local.is_none() && self.backup.is_none() && !self.no_backups
     }
 
     /// Returns the settings that the engine uses.

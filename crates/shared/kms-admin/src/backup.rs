@@ -30,3 +30,10 @@ pub async fn receive(
     file.file().sync_all().map_err(io_error("write", path))?;
     Ok((file, bytes))
 }
+
+impl crate::admin_messages::ImportedAudit {
+    /// Returns the digest that the order for this piece names.
+    pub fn digest(&self) -> [u8; 32] {
+        kms_crypto::sha256(&[&prost::Message::encode_to_vec(self)])
+    }
+}

@@ -152,6 +152,10 @@ pub trait AdminHandler: Send + Sync + 'static {
     async fn rescue_key(&self, request: pb::RescueKeyRequest) -> Reply<pb::RescueKeyReply>;
     /// Gives the identity home the secrets of access keys.
     async fn restore_secrets(&self, request: pb::RestoreSecretsRequest) -> Reply<pb::ChangeReply>;
+    /// Notes that a manual backup is stored.
+    async fn record_backup(&self, request: pb::RecordBackupRequest) -> Reply<pb::ChangeReply>;
+    /// Takes audit records that a recovery has read from the backups.
+    async fn import_audit(&self, request: pb::ImportAuditRequest) -> Reply<pb::ImportAuditReply>;
     /// Checks that the node can decrypt and authenticate.
     async fn check_recovery(
         &self,
@@ -480,6 +484,10 @@ calls! {
         rescue_key(RescueKeyRequest) -> RescueKeyReply;
         /// Gives the identity home the secrets of access keys.
         restore_secrets(RestoreSecretsRequest) -> ChangeReply;
+        /// Notes that a manual backup is stored.
+        record_backup(RecordBackupRequest) -> ChangeReply;
+        /// Takes audit records that a recovery has read from the backups.
+        import_audit(ImportAuditRequest) -> ImportAuditReply;
         /// Checks that the node can decrypt and authenticate.
         check_recovery(CheckRecoveryRequest) -> CheckRecoveryReply;
         /// Reports a page of the facts that decide a failover.

@@ -75,6 +75,15 @@ impl Archive {
         Ok(Self { place, location })
     }
 
+    /// Marks a subdirectory of another location. It is created when it is needed, and leaves disk
+    /// space for the files of that location.
+    pub fn subordinate(mut self) -> Self {
+        if let Place::Folder(folder) = &mut self.place {
+            std::sync::Arc::make_mut(folder).is_subordinate = true;
+        }
+        self
+    }
+
     /// Where it is.
     pub fn location(&self) -> &Location {
         &self.location

@@ -22,11 +22,13 @@ const RESERVED_PART: u64 = 4;
 const LOOK_EVERY_BYTES: u64 = 8 << 20;
 const READ_AHEAD_BYTES: usize = 1 << 20;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Folder {
     dir: PathBuf,
     /// Who writes. It cleans up after earlier processes of the same name.
     writer: String,
+    /// See [`crate::Archive::subordinate`].
+    pub(crate) is_subordinate: bool,
 }
 
 impl Folder {
@@ -34,12 +36,24 @@ impl Folder {
         Self {
             dir: dir.to_owned(),
             writer: writer.to_owned(),
+            is_subordinate: false,
         }
+    }
+
+    /// Returns the location that this one is subordinate to.
+    fn parent(&self) -> Option<Self> {
+        let dir = self.dir.parent().filter(|_| self.is_subordinate)?;
+        Some(Self::new(dir, &self.writer))
     }
 
     pub(crate) fn list(&self, prefix: &str) -> Result<Vec<Stored>, ArchiveError> {
         let fail = || ArchiveError::file(&self.dir);
         let mut found = Vec::new();
+        if self.parent().is_some_and(|parent| parent.dir.is_dir())
+            && !self.dir.try_exists().map_err(fail())?
+        {
+            return Ok(found);
+        }
         for entry in fs::read_dir(&self.dir).map_err(fail())? {
             let entry = entry.map_err(fail())?;
             let name = entry.file_name();
@@ -67,6 +81,10 @@ impl Folder {
         content: &mut impl Content,
         if_exists: IfExists,
     ) -> Result<u64, ArchiveError> {
+        // Never with its parents, which may be a volume that is not mounted.
+        if self.is_subordinate && fs::create_dir(&self.dir).is_ok() {
+            file::sync_parent(&self.dir).map_err(ArchiveError::file(&self.dir))?;
+        }
         self.remove_abandoned_parts()?;
         // Two commands, or two deployments that share a folder, have the same writer's name.
         let unique = RandomState::new().hash_one(());
@@ -120,6 +138,9 @@ impl Folder {
     ) -> Result<u64, ArchiveError> {
         let file = file.try_clone().map_err(ArchiveError::file(aside))?;
         let mut out = RoomLeft::new(&self.dir, file);
+        if let Some(parent) = self.parent() {
+            out.parent_bytes = Some(parent.list("")?.iter().map(|file| file.bytes).sum());
+        }
         let written = content.write(&mut out);
         // The backup says that it was not written; this says why.
         if out.is_full {
@@ -159,6 +180,8 @@ struct RoomLeft {
     written_bytes: u64,
     next_look_bytes: u64,
     reserve_bytes: u64,
+    /// The size of the files that come first, in a subordinate folder.
+    parent_bytes: Option<u64>,
     /// Something was refused for want of room.
     is_full: bool,
 }
@@ -171,6 +194,7 @@ impl RoomLeft {
             written_bytes: 0,
             next_look_bytes: 0,
             reserve_bytes: 0,
+            parent_bytes: None,
             is_full: false,
         }
     }
@@ -179,6 +203,10 @@ impl RoomLeft {
         let disk = statvfs(&self.dir)?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         self.reserve_bytes = (bytes(disk.f_blocks) / RESERVED_PART).min(MOST_RESERVE_BYTES);
+        // The parent's files can still double when this folder is full.
+        if let Some(parent_bytes) = self.parent_bytes {
+            self.reserve_bytes += self.reserve_bytes + parent_bytes;
+        }
         if bytes(disk.f_bavail) < self.reserve_bytes + LOOK_EVERY_BYTES {
             return Err(io::ErrorKind::StorageFull.into());
         }

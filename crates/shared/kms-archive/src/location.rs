@@ -76,6 +76,17 @@ impl fmt::Display for Location {
 }
 
 impl Location {
+    /// Returns a subdirectory, or the longer prefix.
+    pub fn join(&self, name: &str) -> Self {
+        match self {
+            Self::Folder(path) => Self::Folder(path.join(name)),
+            Self::Bucket { bucket, prefix } => Self::Bucket {
+                bucket: bucket.clone(),
+                prefix: format!("{prefix}{name}/"),
+            },
+        }
+    }
+
     /// Where the backup lies that this names, and its name there; no name for a folder, or a
     /// prefix.
     pub fn of_backup(self) -> (Self, Option<String>) {

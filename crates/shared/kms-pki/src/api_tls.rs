@@ -230,7 +230,32 @@ pub fn client_config(authorities_pem: &[u8]) -> Result<Arc<ClientConfig>, rustls
     Ok(Arc::new(trusting(authorities_pem)?.with_no_client_auth()))
 }
 
-/// The same for a client that shows a certificate.
+/// Returns `true` if the port proves its name, and then refuses a client without a certificate.
+pub async fn demands_certificate(
+    address: &str,
+    name: &str,
+    config: Arc<ClientConfig>,
+) -> io::Result<bool> {
+    use tokio::io::AsyncReadExt;
+
+    let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
+    let stream = TcpStream::connect(address).await?;
+    let mut stream = tokio_rustls::TlsConnector::from(config)
+        .connect(name, stream)
+        .await?;
+    // In TLS 1.3 the refusal follows the client's last message of the handshake [RFC8446 §4.4.2.4].
+    let Err(error) = stream.read(&mut [0]).await else {
+        return Ok(false);
+    };
+    match error.get_ref().and_then(|it| it.downcast_ref()) {
+        Some(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired)) => {
+            Ok(true)
+        }
+        _ => Err(error),
+    }
+}
+
+/// Like [`client_config`], for a client that shows a certificate.
 pub fn mutual_client_config(
     authorities_pem: &[u8],
     chain_pem: &[u8],

@@ -93,18 +93,44 @@ impl FileProvider {
         entropy: &mut dyn Entropy,
         keep: impl FnOnce(&[WrittenShare]) -> Result<(), E>,
     ) -> Result<(), E> {
+        let (text, shares) = self.sealed_text(&self.root_keys()?, recipients, entropy)?;
+        // First: with the file sealed and its shares lost, nobody could open it.
+        keep(&shares)?;
+        Ok(self.replace_text(text.as_bytes())?)
+    }
+
+    /// Like [`Self::create`] followed by [`Self::seal`], but the key never reaches the disk in clear.
+    pub fn create_sealed<E: From<RootKeyError>>(
+        &self,
+        recipients: &Recipients,
+        entropy: &mut dyn Entropy,
+        keep: impl FnOnce(&[WrittenShare]) -> Result<(), E>,
+    ) -> Result<RootKeys, E> {
+        let keys = RootKeys::one(RootKey::generate(entropy));
+        let (text, shares) = self.sealed_text(&keys, recipients, entropy)?;
+        keep(&shares)?;
+        kms_os::file::create(&self.path, text.as_bytes())
+            .map_err(io_error("create", &self.path))?;
+        Ok(keys)
+    }
+
+    fn sealed_text(
+        &self,
+        keys: &RootKeys,
+        recipients: &Recipients,
+        entropy: &mut dyn Entropy,
+    ) -> Result<(String, Vec<WrittenShare>), RootKeyError> {
         let none = || RootKeyError::NoRecipient {
             path: self.path.clone(),
         };
         let is_for_people = recipients.passphrase.is_some() || recipients.shares.is_some();
         match recipients.tokens.len() {
-            0 if !is_for_people => return Err(none().into()),
+            0 if !is_for_people => return Err(none()),
             // A key that cannot be copied is lost with its token, and the Region with it.
-            1 if !is_for_people => return Err(RootKeyError::OneToken.into()),
-            count if count > MOST_TOKENS => return Err(none().into()),
+            1 if !is_for_people => return Err(RootKeyError::OneToken),
+            count if count > MOST_TOKENS => return Err(none()),
             _ => {}
         }
-        let keys = self.root_keys()?;
         let passphrase = recipients.passphrase.as_ref();
         let recipients = Recipients {
             passphrase: passphrase
@@ -112,7 +138,7 @@ impl FileProvider {
                 .transpose()?,
             ..recipients.clone()
         };
-        let sealed = SealedKeys::seal(&keys, &recipients, entropy);
+        let sealed = SealedKeys::seal(keys, &recipients, entropy);
         let (sealed, _, shares) = sealed.ok_or_else(none)?;
         let text = sealed.encode();
         let opens = |opener| {
@@ -123,12 +149,10 @@ impl FileProvider {
             .map(|(secret, _)| Opener::Token(secret))
             .chain(recipients.passphrase.map(Opener::Passphrase))
             .chain(recipients.shares.map(|_| Opener::Shares(shares.clone())));
-        if !openers.all(|opener| opens(opener).as_ref() == Some(&keys)) {
-            return Err(self.unverified().into());
+        match openers.all(|opener| opens(opener).as_ref() == Some(keys)) {
+            true => Ok((text, shares)),
+            false => Err(self.unverified()),
         }
-        // First: with the file sealed and its shares lost, nobody could open it.
-        keep(&shares)?;
-        Ok(self.replace_text(text.as_bytes())?)
     }
 
     /// Writes a fresh root key to a new file, durably. Never overwrites: a lost root key loses its

@@ -8,7 +8,7 @@ use kms_os::{error::cannot_create, system::OsEntropy};
 use kms_state::{
     ControlRecord, DeploymentOrder, IdentityChange, IdentityKey, IdentityRecord, Key, Lifecycle,
     MaterialInfo, Membership, Notice, Phase, Register, Rotation, State, StopOrder,
-    iam::{AccessKeyOwner, SecretFingerprint},
+    iam::{AccessKeyOwner, AccessKeyStatus, SecretFingerprint},
 };
 use kms_types::{CustomerKeyManager, Epoch, KeyId, MaterialId, RecordVersion, Region};
 use std::{
@@ -24,7 +24,9 @@ pub(crate) struct CarryOver {
     pub(crate) keys: BTreeMap<KeyId, CarriedKey>,
     stops: Vec<StopOrder>,
     disabled: BTreeSet<(Region, KeyId)>,
+    removed_grants: BTreeSet<(Region, KeyId, kms_types::GrantId)>,
     pub(crate) deleted_access_keys: BTreeSet<String>,
+    inactive_access_keys: BTreeSet<String>,
     retired_secrets: BTreeSet<(String, SecretFingerprint)>,
     /// The access keys whose present secret is among those.
     withdrawn_secrets: BTreeSet<String>,
@@ -49,6 +51,11 @@ impl CarryOver {
             Extra::Stop(order) => self.stops.push(order.clone()),
             Extra::Disabled(key) => self.disabled.extend([(from.region().clone(), *key)]),
             Extra::AccessKeyDeleted(id) => self.deleted_access_keys.extend([id.clone()]),
+            Extra::AccessKeyInactive(id) => self.inactive_access_keys.extend([id.clone()]),
+            Extra::GrantRemoved(key, grant) => {
+                self.removed_grants
+                    .extend([(from.region().clone(), *key, *grant)])
+            }
             Extra::SecretRetired(id, secret) => {
                 self.retired_secrets.extend([(id.clone(), secret.clone())])
             }
@@ -78,7 +85,9 @@ impl CarryOver {
     }
 
     pub(crate) fn changes_identities(&self) -> bool {
-        !self.deleted_access_keys.is_empty() || !self.retired_secrets.is_empty()
+        !self.deleted_access_keys.is_empty()
+            || !self.inactive_access_keys.is_empty()
+            || !self.retired_secrets.is_empty()
     }
 
     pub(crate) fn has(&self, key: &KeyId, material: Option<MaterialId>) -> bool {
@@ -203,6 +212,9 @@ impl CarryOver {
                 });
             }
         }
+        for (_, key, grant) in self.removed_grants.iter().filter(|it| it.0 == *region) {
+            state.recover_revocation(key, grant);
+        }
         if let Some(notices) = self.exposures.get(region) {
             state.change_notices(notices, &[]);
         }
@@ -222,6 +234,20 @@ impl CarryOver {
             state
                 .amend_identity(&change)
                 .map_err(cannot_create("the retirement of a secret"))?;
+        }
+        for id in &self.inactive_access_keys {
+            let Some(mut access_key) = state.identity().access_key(id).cloned() else {
+                continue;
+            };
+            access_key.status = AccessKeyStatus::Inactive;
+            let change = IdentityChange {
+                guards: Vec::new(),
+                puts: vec![IdentityRecord::AccessKey(access_key)],
+                deletes: Vec::new(),
+            };
+            state
+                .amend_identity(&change)
+                .map_err(cannot_create("the deactivation of an access key"))?;
         }
         for id in &self.deleted_access_keys {
             let Some(access_key) = state.identity().access_key(id) else {

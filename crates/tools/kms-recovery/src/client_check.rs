@@ -3,7 +3,7 @@
 use kms_client::{AwsEnvironment, CallError, Client, Credentials, Endpoint, service::KMS};
 use kms_crypto::RecoveryKey;
 use kms_os::{error::explain, net::with_port};
-use kms_pki::api_tls::client_config;
+use kms_pki::api_tls::{client_config, demands_certificate};
 use kms_types::Region;
 use serde_json::{Value, json};
 use std::{sync::Arc, time::Duration};
@@ -21,7 +21,8 @@ pub(crate) enum ClientCheck {
     NotChecked(String),
 }
 
-/// Lists one key, which is no use of a key and changes nothing.
+/// Lists one key, which is no use of a key and changes nothing. Where clients need a certificate, it
+/// checks that the node refuses one without.
 pub(crate) async fn run(
     access: &ClientAccess,
     keys: &[Arc<RecoveryKey>],
@@ -49,6 +50,16 @@ pub(crate) async fn run(
     let (Ok(uri), Ok(tls)) = (url.parse(), client_config(trusted.as_bytes())) else {
         return ClientCheck::NotChecked(format!("cannot use TLS with `{url}`"));
     };
+    if access.needs_certificate {
+        return match tokio::time::timeout(TIME_LIMIT, demands_certificate(address, name, tls)).await
+        {
+            Ok(Ok(true)) => ClientCheck::Served,
+            Ok(Err(error)) => ClientCheck::NotChecked(explain(&error)),
+            Ok(Ok(false)) | Err(_) => {
+                ClientCheck::Unavailable("it does not demand a client certificate".into())
+            }
+        };
+    }
     let endpoint = Endpoint::at(uri, address.clone(), tls);
     let client = Client::new(&KMS, region.as_str(), endpoint, credentials);
     match client

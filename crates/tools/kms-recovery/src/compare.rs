@@ -33,7 +33,9 @@ pub(crate) enum Extra {
     DeletionCancelled(KeyId),
     Stop(StopOrder),
     Disabled(KeyId),
+    GrantRemoved(KeyId, kms_types::GrantId),
     AccessKeyDeleted(String),
+    AccessKeyInactive(String),
     /// An earlier secret of a configured access key.
     SecretRetired(String, SecretFingerprint),
     Theft(Box<DeploymentOrder>),
@@ -137,7 +139,7 @@ impl<'a> Comparison<'a> {
     fn table(&mut self, table: StateTable) {
         use StateTable as T;
         match table {
-            // Carried with a flag where that gives nobody access, and otherwise named.
+            // Carried where that gives nobody access, and otherwise named.
             T::keys => {
                 accounts_keys(self.other).for_each(|key| self.materials(key));
                 accounts_keys(self.own).for_each(|key| self.key_denials(key));
@@ -327,14 +329,17 @@ impl<'a> Comparison<'a> {
         }
         for grant in self.own.grants_of(key, None) {
             if self.other.grant(&key, &grant.id).is_none() {
-                let what = format!("lacks grant {}", grant.id);
                 // Such a grant is older than the fork, so the other history has had it.
                 let both_had_it = Some(grant.created_at)
                     < self
                         .own
                         .running_since()
                         .min(Some(self.other.calendar_time()));
-                self.name(key, what, Fact::Lacks(grant_digest(grant)), both_had_it);
+                self.add(
+                    Extra::GrantRemoved(key, grant.id),
+                    Fact::Lacks(grant_digest(grant)),
+                    both_had_it,
+                );
             }
         }
     }
@@ -357,11 +362,12 @@ impl<'a> Comparison<'a> {
                 (None, key) => self.name(key, "is deleted", deleted, is_certain),
                 (Some(theirs), key) if may_deny_more(&theirs, ours) => {
                     let fact = Fact::Has(record_digest(&theirs));
-                    let what = match key {
-                        IdentityKey::AccessKey(_) => "is inactive",
-                        _ => "was changed, and may allow less",
-                    };
-                    self.name(key, what, fact, is_certain);
+                    match key {
+                        IdentityKey::AccessKey(id) => {
+                            self.add(Extra::AccessKeyInactive(id), fact, is_certain)
+                        }
+                        key => self.name(key, "was changed, and may allow less", fact, is_certain),
+                    }
                 }
                 _ => {}
             }

@@ -76,7 +76,7 @@ pub enum RecoveryError {
     NoSource(Vec<String>),
     #[error(
         "`{region}` has several histories; choose one with --history NAME:{}\nIts plan then \
-         names what the others have. --carry-keys and --carry-denials bring their keys and stops",
+         names what the others have. Their denials are kept, and --carry-keys brings their keys",
         lines(found)
     )]
     SeveralHistories { region: Region, found: Vec<String> },
@@ -88,7 +88,15 @@ pub enum RecoveryError {
          pass --accept-unknown-authority"
     )]
     UnknownAuthority(Region),
-    #[error("--carry-from takes a history that is left behind, and none is named `{0}`")]
+    #[error("nothing is written, because a Region would be less strict than before:{}", lines(.0))]
+    LessStrict(Vec<String>),
+    #[error("`{}` is sealed already: omit the flags for a new seal", .0.display())]
+    AlreadySealed(PathBuf),
+    #[error("--client-name needs the authority of these clients: pass --client-ca")]
+    NamesWithoutAuthority,
+    #[error(
+        "--carry-from and --drop-denials-of take a history that is left behind, and none is named `{0}`"
+    )]
     UnknownDonor(String),
     #[error("`{1}` has key {0}, but may be forged: name the history to trust with --carry-from")]
     DoubtfulDonor(kms_types::KeyId, String),

@@ -126,6 +126,7 @@ impl Findings {
         remedy: Remedy,
     ) {
         let kept = "so it is here too";
+        let lacks_grant;
         let (kind, item, what, effect) = match &difference.extra {
             Extra::Key(key, _) if own.key(key).is_some() => (
                 Missing,
@@ -152,6 +153,13 @@ impl Findings {
             Extra::AccessKeyDeleted(id) => {
                 (WorksAgain, format!("access key {id}"), "is deleted", kept)
             }
+            Extra::AccessKeyInactive(id) => {
+                (WorksAgain, format!("access key {id}"), "is inactive", kept)
+            }
+            Extra::GrantRemoved(key, grant) => {
+                lacks_grant = format!("lacks grant {grant}");
+                (WorksAgain, key.to_string(), lacks_grant.as_str(), kept)
+            }
             Extra::SecretRetired(id, _) => (
                 WorksAgain,
                 format!("access key {id}"),
@@ -175,7 +183,10 @@ impl Findings {
             Remedy::Flag(flag) => (kind, format!("to keep that, pass {flag}")),
             Remedy::Excluded { why, flag } => (
                 kind,
-                format!("that history {why}, so this needs {flag} --carry-from {from}"),
+                format!(
+                    "that history {why}, so this needs {}",
+                    format!("{flag} --carry-from {from}").trim_start()
+                ),
             ),
             Remedy::Manual(advice) => (kind, advice.to_owned()),
         };

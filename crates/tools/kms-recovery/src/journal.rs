@@ -21,8 +21,10 @@ use std::{
 };
 
 use crate::{
+    audit_import::{self, AuditImport, AuditSource},
     directories::{self, node_name},
     error::RecoveryError,
+    kit::Kit,
     profile::split_address,
     request::RecoveryRequest,
 };
@@ -46,6 +48,9 @@ pub struct Journal {
     /// Whether clients need the new `api-ca.pem`, because theirs does not cover the new hosts.
     #[serde(default)]
     pub has_new_api_authority: bool,
+    /// Where the lost nodes' audit records may be.
+    #[serde(default)]
+    pub(crate) audit_sources: BTreeSet<AuditSource>,
     /// The secrets that the identity home lacks, encrypted for the kit.
     pub(crate) secrets: Vec<(String, Hex<Envelope>)>,
 }
@@ -69,6 +74,9 @@ pub(crate) struct ClientAccess {
     pub(crate) addresses: BTreeMap<NodeId, (String, String)>,
     /// The API authority, in PEM.
     pub(crate) authority: String,
+    /// Whether clients need a certificate, which a recovery does not have.
+    #[serde(default)]
+    pub(crate) needs_certificate: bool,
     /// A root access key, with its secret encrypted for the kit.
     pub(crate) credential: Option<(String, Hex<Envelope>)>,
 }
@@ -163,6 +171,29 @@ impl Journal {
             ),
         ];
         all.iter().filter(|it| it.0).map(|it| it.1).collect()
+    }
+
+    /// Imports the audit records of each recovered data Region.
+    pub async fn import_audit(
+        &self,
+        kit: &Kit,
+    ) -> Result<BTreeMap<Region, AuditImport>, RecoveryError> {
+        let operator = kit.operator(&self.authorities)?;
+        let mut imports = BTreeMap::new();
+        for (region, written) in &self.regions {
+            if written.client.iter().any(|it| !it.addresses.is_empty()) {
+                let nodes = Vec::from_iter(written.nodes.values().cloned());
+                let import = audit_import::run(kit, &operator, &self.audit_sources, &nodes);
+                imports.insert(region.clone(), import.await);
+            }
+        }
+        Ok(imports)
+    }
+
+    /// Returns `true` if the clients of a recovered Region need a certificate.
+    pub fn needs_certificates(&self) -> bool {
+        let mut clients = self.regions.values().flat_map(|it| &it.client);
+        clients.any(|it| it.needs_certificate)
     }
 
     /// Returns the number of test ciphertexts.

@@ -7,6 +7,7 @@
 //! The survey reads every source. The planner does no I/O, and `write` carries out its result.
 
 mod ancestry;
+pub mod audit_import;
 pub mod aws;
 pub mod backup;
 mod candidate;
@@ -30,6 +31,8 @@ pub mod recovered;
 pub mod rehearsal;
 pub mod request;
 pub mod restore;
+pub mod restrictions;
+pub mod seal;
 pub mod select;
 pub mod survey;
 #[cfg(test)]

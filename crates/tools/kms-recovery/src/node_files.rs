@@ -7,21 +7,19 @@ use kms_admin::{
     node_file::{ApiTls, Listen, Member, NodeFile, Role, RootKey, Tls},
 };
 use kms_crypto::VerifyingKey;
-use kms_node::NodeConfig;
+use kms_node::{NodeConfig, config::RootTokenConfig};
 use kms_os::{
     error::{cannot_create, io_error},
     file::{private_dir, replace_private, write_private},
     system::{OsEntropy, now},
 };
-use kms_rootkey::{FileProvider, Recipients, RootKeyProvider, RootKeys};
 use kms_state::{Directory, RegionClock, RegionRole, SignedOrder, Voter, decode, encode};
 use kms_types::{Entropy, Incarnation, RegionMode};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
 };
-use toml::Table;
-use zeroize::Zeroizing;
+use toml::{Table, Value};
 
 use crate::{
     directories::{self, CONFIG, copy, listen_address, permitted_names},
@@ -31,10 +29,13 @@ use crate::{
     plan::RegionPlan,
     profile::split_address,
     recovered::Recovered,
+    restrictions::Restrictions,
     toml_file,
 };
 
-/// The keys and the incarnation of a recovered Region.
+const CLIENT_CA: &str = "client-ca.pem";
+
+/// The signing key and the incarnation of a recovered Region.
 pub(crate) struct NewIdentity {
     pub(crate) dir: PathBuf,
     pub(crate) voter: Voter,
@@ -50,28 +51,11 @@ pub(crate) struct NodeWriter<'a> {
     pub(crate) registration: Option<SignedOrder>,
     /// The content of `ca.pem`.
     pub(crate) trusted: String,
+    /// The tokens that unlock the root keys.
+    pub(crate) tokens: &'a [RootTokenConfig],
 }
 
 impl NewIdentity {
-    /// Returns the root key. With a `passphrase`, its file is sealed before the key protects
-    /// anything.
-    pub(crate) fn root_keys(
-        &self,
-        passphrase: Option<&Zeroizing<String>>,
-    ) -> Result<RootKeys, RecoveryError> {
-        let file = FileProvider::new(self.dir.join("root.key"));
-        let keys = file.root_keys()?;
-        if passphrase.is_some() {
-            let recipients = Recipients {
-                passphrase: passphrase.cloned(),
-                shares: None,
-                tokens: Vec::new(),
-            };
-            file.seal::<RecoveryError>(&recipients, &mut OsEntropy, |_| Ok(()))?;
-        }
-        Ok(keys)
-    }
-
     /// An interrupted run may already have announced an identity, so that one is used again.
     pub(crate) fn ensure(work: &Path, lost: &RegionPlan) -> Result<Self, RecoveryError> {
         let dir = identity_dir(work, &lost.region, &lost.nodes);
@@ -79,15 +63,16 @@ impl NewIdentity {
         if !dir.exists() {
             directories::create::<RecoveryError>(&dir, |dir| {
                 let entropy: &mut dyn Entropy = &mut OsEntropy;
-                let root_key = (!lost.is_witness).then(|| dir.join("root.key"));
-                let public =
-                    write_region_keys(&dir.join("signing.key"), root_key.as_deref(), entropy)?;
+                let public = write_region_keys(&dir.join("signing.key"), None, entropy)?;
                 let voter = Voter {
                     incarnation: Incarnation::from_random(entropy.array()),
                     verifying_key: VerifyingKey(
                         hex::FromHex::from_hex(public).map_err(unusable())?,
                     ),
-                    role: root_key.map_or(RegionRole::Witness, |_| RegionRole::Data),
+                    role: match lost.is_witness {
+                        true => RegionRole::Witness,
+                        false => RegionRole::Data,
+                    },
                 };
                 Ok(write_private(&dir.join(VOTER), &encode(&voter))?)
             })?;
@@ -142,7 +127,27 @@ impl NodeWriter<'_> {
         let failed = || cannot_create("a node's configuration");
         let mut table = Table::try_from(self.config(lost, identity, node)?).map_err(failed())?;
         if !lost.is_witness {
-            copy(&identity.dir.join("root.key"), &dir.join("root.key"))?;
+            let Restrictions {
+                client_ca,
+                client_names,
+                is_sealed: _,
+                has_narrow_listen: _,
+            } = &lost.restrictions;
+            if let Some((pem, Value::Table(tls))) = client_ca.as_ref().zip(table.get_mut("api_tls"))
+            {
+                write_private(&dir.join(CLIENT_CA), pem.as_bytes())?;
+                tls.insert("client_ca".into(), CLIENT_CA.into());
+                tls.insert("client_names".into(), client_names.clone().into());
+            }
+            if let Some(Value::Table(root_key)) = table
+                .get_mut("root_key")
+                .filter(|_| !self.tokens.is_empty())
+            {
+                root_key.insert(
+                    "token".into(),
+                    Value::try_from(self.tokens).map_err(failed())?,
+                );
+            }
             self.kit.write_recipient(dir)?;
             let mut profile = lost.profile.clone();
             if profile.backup("to").is_some() {

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
+    audit_import::AuditSource,
     candidate::Candidate,
     carry::CarryOver,
     choose::{Choice, choose},
@@ -24,6 +25,7 @@ use crate::{
     rebuild::Rebuild,
     recovered::RestoreError,
     request::{LostRegion, RecoveryRequest},
+    restrictions::{Restriction, Restrictions},
     survey::{Survey, describe_empty},
 };
 
@@ -63,6 +65,7 @@ pub struct Plan {
     keys_disabled: bool,
     pub(crate) carry: CarryOver,
     pub(crate) options: BTreeSet<String>,
+    pub(crate) audit_sources: BTreeSet<AuditSource>,
     pub(crate) empty_locations: BTreeSet<String>,
     pub(crate) unchecked: BTreeSet<String>,
     pub(crate) warnings: BTreeSet<String>,
@@ -89,6 +92,11 @@ pub(crate) struct RegionPlan {
     pub(crate) disabled_before: BTreeSet<KeyId>,
     #[serde(skip)]
     pub(crate) profile: Profile,
+    /// These and `unmet` follow from the operator's own flags, so the plan's id covers neither.
+    #[serde(skip)]
+    pub(crate) restrictions: Restrictions,
+    #[serde(skip)]
+    pub(crate) unmet: Vec<Restriction>,
 }
 
 impl RegionPlan {
@@ -108,6 +116,8 @@ impl RegionPlan {
             findings: Findings::default(),
             disabled_before: BTreeSet::new(),
             profile: Profile::default(),
+            restrictions: Restrictions::default(),
+            unmet: Vec::new(),
         }
     }
 }
@@ -241,6 +251,7 @@ impl Plan {
             keys_disabled: request.keys_disabled,
             carry: CarryOver::default(),
             options: request.planned_options(),
+            audit_sources: survey.audit_sources.clone(),
             empty_locations: survey.empty_locations.clone(),
             unchecked: survey.unchecked.clone(),
             warnings: survey.warnings.clone(),
@@ -282,6 +293,19 @@ impl Plan {
         self.proposer()
             .filter(|_| !self.has_majority())
             .map(Candidate::region)
+    }
+
+    /// Fails if a Region would be less strict than it was, and the operator has not waived that.
+    pub fn check_restrictions(&self) -> Result<(), RecoveryError> {
+        let unmet = self.lost.iter().flat_map(|lost| {
+            lost.unmet
+                .iter()
+                .map(|it| format!("{}: {}", lost.region, it.advice()))
+        });
+        match Vec::from_iter(unmet) {
+            unmet if unmet.is_empty() => Ok(()),
+            unmet => Err(RecoveryError::LessStrict(unmet)),
+        }
     }
 
     /// Returns the builder of the lost Regions' states. The planner assesses the same states that

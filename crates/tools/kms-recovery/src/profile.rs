@@ -3,7 +3,7 @@
 
 mod settings;
 
-use kms_node::{NodeConfig, backup::Location};
+use kms_node::{NodeConfig, backup::Location, config::ProfileSource};
 use kms_pki::{authority::hosts::hosts_of, certificate_from_pem};
 use kms_state::State;
 use kms_types::{AccountId, Region};
@@ -14,11 +14,12 @@ use std::{
 };
 use toml::{Table, Value};
 
-use crate::{merge::Sources, toml_file};
+use crate::{merge::Sources, restrictions::Restrictions, toml_file};
 
 const DEFAULT_HEALTH_PORT: u16 = 8102;
 /// Settings that hold on any machine.
-const PORTABLE: [&str; 17] = [
+const PORTABLE: [&str; 18] = [
+    "no_backups",
     "private_key_cache",
     "credential",
     "service",
@@ -49,6 +50,8 @@ pub struct Profile {
     pub api_names: Vec<String>,
     /// `false` if 0.2.0 recorded it, which left out some settings without naming them.
     pub(crate) is_complete: bool,
+    /// Absent if 0.4.0 or an earlier release recorded it.
+    pub(crate) restrictions: Option<Restrictions>,
     pub(crate) health_port: Option<u16>,
     pub(crate) peers: BTreeMap<Region, Vec<String>>,
 }
@@ -67,6 +70,7 @@ impl Profile {
             settings: toml_file::read(path)?,
             omitted: settings::omitted(config),
             is_complete: true,
+            restrictions: Some(Restrictions::of(config)),
             api_names,
             health_port: config.listen.health.map(|address| address.port()),
             peers: config.peer_regions(),
@@ -89,6 +93,18 @@ impl Profile {
             profile.set_location("audit_archive", &archive.to);
         }
         Ok(profile)
+    }
+
+    /// Returns a source that follows the files which a running node reloads.
+    pub fn into_source(self, config: NodeConfig) -> ProfileSource {
+        ProfileSource(std::sync::Arc::new(move || {
+            let restrictions = Some(Restrictions::of(&config));
+            serde_json::to_string(&Self {
+                restrictions,
+                ..self.clone()
+            })
+            .ok()
+        }))
     }
 
     /// Returns the portable settings, without secrets.

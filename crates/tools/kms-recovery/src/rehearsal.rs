@@ -27,9 +27,10 @@ use crate::{
     kit::{Kit, draw_seed},
     plan::Plan,
     request::RecoveryRequest,
+    seal::NewSeal,
     select, survey,
     verify::{self, Verification},
-    write,
+    write::{self, Purpose},
 };
 
 /// Nodes report problems while they start, so those are shown only if they last.
@@ -94,7 +95,20 @@ pub async fn run(
     // It exists only in memory, so a directory that outlasts a power failure opens no key.
     let passphrase = Zeroizing::new(hex::encode(draw_seed()));
     let output = OutputDir::lock(dir.path())?;
-    let journal = write::execute(&output, &kit, &verifier, &mut plan, Some(&passphrase)).await?;
+    let seal = NewSeal {
+        passphrase: Some(passphrase.clone()),
+        shares: None,
+        tokens: Vec::new(),
+    };
+    let journal = write::execute(
+        &output,
+        &kit,
+        &verifier,
+        &mut plan,
+        Some(&seal),
+        Purpose::Rehearsal,
+    )
+    .await?;
     let written = began.elapsed();
     kms_os::say_err!("Starting and checking the nodes...");
     drop(reserved);

@@ -4,6 +4,8 @@ use kms_node::backup::Location;
 use kms_types::Region;
 use std::{collections::BTreeSet, path::PathBuf};
 
+use crate::restrictions::Restriction;
+
 /// The options of a recovery.
 #[derive(Debug, Clone, Default)]
 pub struct RecoveryRequest {
@@ -25,9 +27,18 @@ pub struct RecoveryRequest {
     pub carry_keys: bool,
     /// Carries over these keys, or their materials.
     pub carry_key: Vec<kms_types::KeyId>,
-    /// Carries over other histories' stops, disabled states, deletions of access keys, retired
-    /// secrets and reported thefts.
+    /// Whether the operator has asked for denials, which are carried over anyway.
     pub carry_denials: bool,
+    /// The names of the histories whose denials are left behind.
+    pub drop_denials_of: Vec<String>,
+    /// Whether the new root keys are sealed.
+    pub seals: bool,
+    /// The authority of clients' certificates, in PEM, in place of the recorded one.
+    pub client_ca: Option<String>,
+    /// The names that those certificates may have, in place of the recorded ones.
+    pub client_names: Vec<String>,
+    /// The restrictions of the lost Regions that the new ones may lack.
+    pub waived: BTreeSet<Restriction>,
     /// The names of the histories to carry from. If empty, all that show no sign of forgery.
     pub carry_from: Vec<String>,
     /// Replaces the configured backup location.
@@ -75,7 +86,19 @@ impl RecoveryRequest {
         all.extend(self.s3_region.iter().map(|it| format!("--s3-region {it}")));
         all.extend(self.carry_keys.then(|| "--carry-keys".into()));
         all.extend(self.carry_key.iter().map(|it| format!("--carry-key {it}")));
-        all.extend(self.carry_denials.then(|| "--carry-denials".into()));
+        all.extend(
+            self.drop_denials_of
+                .iter()
+                .map(|it| format!("--drop-denials-of {it}")),
+        );
+        all.extend(self.seals.then(|| "a new seal".into()));
+        all.extend(self.client_ca.iter().map(|_| "--client-ca".into()));
+        all.extend(
+            self.client_names
+                .iter()
+                .map(|it| format!("--client-name {it}")),
+        );
+        all.extend(self.waived.iter().map(|it| format!("--waive {it}")));
         all.extend(
             self.carry_from
                 .iter()

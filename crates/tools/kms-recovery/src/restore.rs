@@ -21,8 +21,11 @@ use crate::{
     error::RecoveryError,
     findings::FindingKind,
     plan::Plan,
+    profile::Profile,
     recovered::{Recovered, RestoreError, RestoredNode, UnfinishedRestore},
     request::RecoveryRequest,
+    restrictions::{Restriction, Restrictions},
+    seal::NewSeal,
     survey::Survey,
 };
 use config_file::ConfigFile;
@@ -55,6 +58,8 @@ pub struct Restored {
     pub made: Vec<PathBuf>,
     /// The number of keys whose waiting period for deletion starts again.
     pub scheduled: usize,
+    /// The directory with the shares of a new seal.
+    pub shares: Option<PathBuf>,
 }
 
 impl Destination {
@@ -109,7 +114,8 @@ impl Restore {
             ..Survey::default()
         };
         let source = Candidate::of_backup(String::new(), source);
-        let plan = Plan::for_restore(
+        let unmet = unmet_restrictions(request, source.data.state(), config);
+        let mut plan = Plan::for_restore(
             request,
             source,
             config.invitation.is_none(),
@@ -117,6 +123,14 @@ impl Restore {
             &mut survey,
         )?;
         *root_keys = survey.root_keys;
+        notes.extend(
+            unmet
+                .iter()
+                .map(|it| format!("The Region would be less strict: {}.", it.advice())),
+        );
+        plan.lost
+            .iter_mut()
+            .for_each(|lost| lost.unmet.clone_from(&unmet));
 
         let source = plan.source(&config.region).map(|it| &it.data);
         let source = source.ok_or_else(|| RecoveryError::UnknownRegion(config.region.clone()))?;
@@ -201,10 +215,11 @@ impl Restore {
 
     /// Writes the node's data directory, if `confirmed` is this plan's id. Without an id, only a
     /// restore that leaves no file out counts as confirmed.
-    pub fn execute(
+    pub async fn execute(
         self,
         confirmed: Option<&str>,
-        target: UnfinishedRestore,
+        seal: Option<&NewSeal>,
+        mut target: UnfinishedRestore,
         now: Timestamp,
     ) -> Result<Restored, RecoveryError> {
         self.check_confirmed(confirmed)?;
@@ -215,9 +230,21 @@ impl Restore {
         let Destination {
             config,
             files,
-            root_keys,
+            mut root_keys,
             ..
         } = self.destination;
+        self.plan.check_restrictions()?;
+        let mut shares = None;
+        if let Some((seal, configured)) = seal.zip(config.root_key.as_ref()) {
+            // Named by the time, so that the shares of an earlier seal are not in the way.
+            let dir = configured
+                .file
+                .with_added_extension(format!("shares-{}", now.as_millis()));
+            // This only notes that the other nodes need the file.
+            target.create_key_if_missing(&configured.file, || Ok(()))?;
+            root_keys = Some(seal.apply(&configured.file, &dir).await?);
+            shares = seal.shares.map(|_| dir);
+        }
         // This node's comes first: a repeated command copies the identity from it to the others.
         for file in files {
             file.set_incarnation(config.incarnation)?;
@@ -239,6 +266,7 @@ impl Restore {
         Ok(Restored {
             made: node.write(built.state, built.index)?,
             scheduled,
+            shares,
         })
     }
 
@@ -255,6 +283,32 @@ impl Restore {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns the restrictions of the lost Region that the node's own files lack.
+fn unmet_restrictions(
+    request: &RecoveryRequest,
+    state: &kms_state::State,
+    config: &NodeConfig,
+) -> Vec<Restriction> {
+    let lost = Profile::recorded(state).unwrap_or_default();
+    let has_root_key = config.root_key.as_ref().is_some_and(|it| it.file.exists());
+    let own = Restrictions::of(config);
+    let own = Restrictions {
+        is_sealed: request.seals || has_root_key && own.is_sealed,
+        // The node refuses to start unless it can read the file.
+        client_ca: config
+            .api_tls
+            .as_ref()
+            .and_then(|tls| tls.client_ca.as_ref().map(|_| String::new())),
+        // The operator has chosen the addresses of this machine.
+        has_narrow_listen: true,
+        ..own
+    };
+    let mut unmet = own.unmet(&lost, &request.waived);
+    // The same holds for names that the backup says nothing of.
+    unmet.retain(|it| *it != Restriction::ClientNames || lost.restrictions.is_some());
+    unmet
 }
 
 /// Checks that the node can be restored without splitting its deployment. If the restore edits the

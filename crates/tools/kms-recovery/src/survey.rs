@@ -14,6 +14,7 @@ use std::{
 };
 
 use crate::{
+    audit_import::AuditSource,
     backup::{BackupSource, Selection},
     candidate::{Candidate, Origin},
     disk,
@@ -50,6 +51,8 @@ pub struct Survey {
     /// The root keys that a restored node keeps, if they could be opened.
     pub(crate) root_keys: Option<kms_rootkey::RootKeys>,
     pub(crate) backup_keys: Vec<Arc<RecoveryKey>>,
+    /// The backup locations that were read.
+    pub(crate) audit_sources: BTreeSet<AuditSource>,
 }
 
 /// Reads the named sources, and those that they lead to.
@@ -85,7 +88,11 @@ pub async fn run(
     for location in &request.backups {
         // A named bucket is usually in the store that the Regions were configured with.
         let profile = kit.profiles.values().find(|it| it.backup("to").is_some());
-        for source in open(request, location, profile)? {
+        let options = bucket_options(request, profile);
+        survey
+            .audit_sources
+            .insert(AuditSource::new(location, &options));
+        for source in select::sources(std::slice::from_ref(location), &options)? {
             let found = source.headers().await?;
             if !found
                 .iter()
@@ -114,8 +121,14 @@ pub async fn run(
                 .backup("to")
                 .filter(|to| reads_configured && locations.insert((*to).to_owned()))
             {
-                match open_configured(request, to, &profile).await {
-                    Ok(found) => sources.extend(found),
+                let options = bucket_options(request, Some(&profile));
+                match open_configured(to, &options).await {
+                    Ok(found) => {
+                        let audit =
+                            |it: &BackupSource| AuditSource::new(it.archive.location(), &options);
+                        survey.audit_sources.extend(found.iter().map(audit));
+                        sources.extend(found);
+                    }
                     Err(why) => drop(
                         survey
                             .unchecked
@@ -144,13 +157,9 @@ pub(crate) fn describe_empty(locations: &BTreeSet<String>) -> impl Iterator<Item
         .map(|it| format!("`{it}` has no readable backups of this deployment"))
 }
 
-fn open(
-    request: &RecoveryRequest,
-    location: &Location,
-    profile: Option<&Profile>,
-) -> Result<Vec<BackupSource>, RecoveryError> {
+fn bucket_options(request: &RecoveryRequest, profile: Option<&Profile>) -> BucketOptions {
     let configured = |name| Some(profile?.backup(name)?.to_owned());
-    let options = BucketOptions {
+    BucketOptions {
         endpoint: request
             .s3_endpoint
             .clone()
@@ -160,21 +169,16 @@ fn open(
             .clone()
             .or_else(|| configured("s3_region")),
         ..BucketOptions::default()
-    };
-    Ok(select::sources(std::slice::from_ref(location), &options)?)
+    }
 }
 
 /// A configured location may be lost, or may not be mounted on this machine.
-async fn open_configured(
-    request: &RecoveryRequest,
-    to: &str,
-    profile: &Profile,
-) -> Result<Vec<BackupSource>, String> {
+async fn open_configured(to: &str, options: &BucketOptions) -> Result<Vec<BackupSource>, String> {
     let location: Location = to.parse().map_err(|error| format!("{error}"))?;
     if matches!(&location, Location::Folder(path) if !path.is_dir()) {
         return Err("this machine has no such directory".into());
     }
-    let sources = open(request, &location, Some(profile)).map_err(|error| explain(&error))?;
+    let sources = select::sources(&[location], options).map_err(|error| explain(&error))?;
     for source in &sources {
         // The error may differ each time, and would change the plan's id.
         let listed = source.archive.list().await;

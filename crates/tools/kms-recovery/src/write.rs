@@ -10,15 +10,16 @@ use kms_crypto::Envelope;
 use kms_node::Hex;
 use kms_os::{
     error::cannot_create,
+    file::secret_dir,
     system::{OsEntropy, now},
 };
 use kms_region::OrderedAction;
+use kms_rootkey::{FileProvider, RootKeyProvider, RootKeys};
 use kms_state::{DeploymentFact, Directory, SignedOrder, State};
-use std::{collections::BTreeMap, time::Duration};
-use zeroize::Zeroizing;
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use crate::{
-    directories::{node_name, permitted_names},
+    directories::{copy, node_name, permitted_names},
     error::RecoveryError,
     findings::FindingKind,
     journal::{ClientAccess, Journal, OutputDir, WrittenRegion},
@@ -28,6 +29,7 @@ use crate::{
     plan::{Plan, RegionPlan},
     profile::split_address,
     recovered::Recovered,
+    seal::NewSeal,
 };
 
 /// A running Region sends at least two messages in this time.
@@ -38,24 +40,49 @@ pub async fn run(
     output: &OutputDir,
     kit: &mut Kit,
     plan: &mut Plan,
+    seal: Option<&NewSeal>,
 ) -> Result<Journal, RecoveryError> {
+    plan.check_restrictions()?;
     if let Some(hosts) = &plan.wider_api_hosts {
         kit.api_authority = kit.api_authority.widened(hosts, now())?;
     }
-    execute(output, kit, &kit.order_authority()?, plan, None).await
+    execute(
+        output,
+        kit,
+        &kit.order_authority()?,
+        plan,
+        seal,
+        Purpose::Recovery,
+    )
+    .await
 }
 
-/// `verifier` checks the orders in the sources. With a `passphrase`, the root keys are sealed and
-/// no operator directory is written.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Recovery,
+    /// No operator directory is written, because it would hold the root credentials.
+    Rehearsal,
+}
+
+/// `verifier` checks the orders in the sources.
 pub(crate) async fn execute(
     output: &OutputDir,
     kit: &Kit,
     verifier: &OperatorOrders,
     plan: &mut Plan,
-    passphrase: Option<&Zeroizing<String>>,
+    seal: Option<&NewSeal>,
+    purpose: Purpose,
 ) -> Result<Journal, RecoveryError> {
     let staged = output.begin()?;
     let confirmed = plan.as_json();
+    // First, because a seal can fail, and running Regions have not been changed yet.
+    let mut root_keys = BTreeMap::new();
+    for lost in plan.lost.iter().filter(|it| !it.is_witness) {
+        root_keys.insert(
+            lost.region.clone(),
+            write_root_key(&staged, lost, seal).await?,
+        );
+    }
     let identities = plan
         .lost
         .iter()
@@ -93,6 +120,7 @@ pub(crate) async fn execute(
         contacts: &contacts,
         registration: registration(kit, plan, model)?,
         trusted: [own_authority, &plan.authorities.replace(own_authority, "")].concat(),
+        tokens: seal.map_or(&[], |it| &it.tokens),
     };
     let mut secrets = rebuild.sources.access_secrets(&kit.backup_keys()?);
     secrets.retain(|(id, _)| !plan.carry.removes_secret(id));
@@ -100,8 +128,7 @@ pub(crate) async fn execute(
     let mut regions = BTreeMap::new();
     for (lost, identity) in plan.lost.iter().zip(&identities) {
         kms_os::say_err!("Writing the nodes of {}...", lost.region);
-        let root_keys = (!lost.is_witness).then(|| identity.root_keys(passphrase));
-        let rebuilt = rebuild.region(&lost.region, root_keys.transpose()?.as_ref(), now())?;
+        let rebuilt = rebuild.region(&lost.region, root_keys.get(&lost.region), now())?;
         for node in &lost.nodes {
             let dir = staged.join(node_name(&lost.region, node.id));
             rebuilt.write(&writer.write(&dir, lost, identity, node)?)?;
@@ -128,7 +155,7 @@ pub(crate) async fn execute(
         };
         regions.insert(lost.region.clone(), written);
     }
-    if passphrase.is_none() {
+    if purpose == Purpose::Recovery {
         let profiles = plan
             .lost
             .iter()
@@ -163,10 +190,35 @@ pub(crate) async fn execute(
         contacts,
         authorities: plan.authorities.clone(),
         has_new_api_authority: plan.wider_api_hosts.is_some(),
+        audit_sources: plan.audit_sources.clone(),
         secrets: encrypt_secrets(kit, &secrets)?,
     };
     output.commit(&journal)?;
     Ok(journal)
+}
+
+/// Gives the nodes of a Region one new root key.
+async fn write_root_key(
+    staged: &Path,
+    lost: &RegionPlan,
+    seal: Option<&NewSeal>,
+) -> Result<RootKeys, RecoveryError> {
+    let dirs = lost
+        .nodes
+        .iter()
+        .map(|node| staged.join(node_name(&lost.region, node.id)));
+    dirs.clone().try_for_each(|dir| secret_dir(&dir))?;
+    let mut paths = dirs.map(|dir| dir.join("root.key"));
+    let first = paths.next().ok_or(OperatorError::NoRegion)?;
+    let keys = match seal {
+        Some(seal) => {
+            seal.apply(&first, &staged.join(format!("{}-shares", lost.region)))
+                .await?
+        }
+        None => FileProvider::create(&first, &mut OsEntropy)?.root_keys()?,
+    };
+    paths.try_for_each(|path| copy(&first, &path))?;
+    Ok(keys)
 }
 
 fn client_access(
@@ -196,6 +248,7 @@ fn client_access(
     Ok(ClientAccess {
         addresses: addresses.collect(),
         authority: kit.api_authority.certificate_pem().to_owned(),
+        needs_certificate: lost.restrictions.client_ca.is_some(),
         credential: encrypt_secrets(kit, root)?.pop(),
     })
 }

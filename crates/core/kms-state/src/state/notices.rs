@@ -28,6 +28,17 @@ pub enum Notice {
     FormerMember,
     /// This Region was rekeyed when no stolen credential worked.
     SessionsEnded,
+    /// An operator has stored a manual backup. Needs [`Level::MANUAL_BACKUP_MARK`].
+    BackedUp(BackupMark),
+}
+
+/// The newest key material in a backup.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct BackupMark {
+    /// When it was created.
+    pub newest: kms_types::Timestamp,
+    /// How many materials have that time. Others may be created before Region time moves on.
+    pub count: u64,
 }
 
 impl State {

@@ -97,6 +97,11 @@ impl State {
         self.put_key(key);
     }
 
+    /// Removes a grant that another history has revoked or retired.
+    pub fn recover_revocation(&mut self, key: &kms_types::KeyId, grant: &kms_types::GrantId) {
+        self.remove_grant(key, grant);
+    }
+
     /// Adopts the identity records of another source, if they are newer.
     pub fn recover_identity(&mut self, newest: &crate::Identity) {
         let copy = crate::IdentityCopy {

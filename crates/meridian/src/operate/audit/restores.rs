@@ -37,7 +37,7 @@ impl Restores {
     pub(super) fn gaps(self, clocks: &RegionClocks) -> impl Iterator<Item = Unseen> {
         let now_s = clocks.fastest_s();
         let lacks =
-            |when: &str| format!("it was restored, and lacks its records from before {when}");
+            |when: &str| format!("it was restored, and may lack records from before {when}");
         self.0.into_iter().filter_map(move |(region, restore)| {
             let from_s = clocks.starts_s.get(&region).copied();
             let (why, until_s) = match restore {

@@ -5,7 +5,7 @@ use clap::Args;
 use kms_audit::{LogText, Problem, RememberedLog, Verdict, verify};
 use kms_os::say;
 use serde_json::{Value, json};
-use std::{path::PathBuf, thread, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, thread, time::Duration};
 
 use super::{
     logs::{Log, LogName, Logs, Memories, unreadable},
@@ -59,6 +59,8 @@ struct Judged {
     remembered: RememberedLog,
     verdict: Verdict,
     signers: Option<Signers>,
+    /// For an imported log, the number of newest records that never reached the backups.
+    lost_tail: Option<u64>,
 }
 
 pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
@@ -101,11 +103,13 @@ impl Report {
                 }
             }
         }
+        let imported = report.judge_imports(&memories, keys.as_ref())?;
         let read = || report.judged.iter().map(|log| &log.name);
         // Whoever deletes a whole log gets a new one with the next start.
         let is_expected = |name: &LogName| {
             let has_successor = read().any(|other| other.writer() == name.writer());
-            (args.logs.are_all() || has_successor) && !args.lost.contains(name)
+            (args.logs.are_all() || has_successor || imported.contains(name))
+                && !args.lost.contains(name)
         };
         let absent = memories
             .names()
@@ -117,6 +121,39 @@ impl Report {
             }
         }
         Ok(report)
+    }
+
+    /// Adds the logs that the judged ones have imported, and returns their names.
+    fn judge_imports(
+        &mut self,
+        memories: &Memories,
+        keys: Option<&Keys>,
+    ) -> Result<Vec<LogName>, Failure> {
+        let mut imports = BTreeMap::new();
+        for own in &self.judged {
+            for import in own.text.imports(&own.remembered) {
+                let copy = Log {
+                    directory: own
+                        .directory
+                        .with_file_name("audit-copies")
+                        .join(format!("{}-{}", import.node, import.log_id)),
+                    node: import.node,
+                    id: Some(import.log_id),
+                };
+                // Without hashes, as after the loss of all Regions, nothing can vouch for it.
+                let name = memories.names_of(&copy).next().cloned();
+                imports.extend(name.map(|name| (name, (copy, import.last_record))));
+            }
+        }
+        for (name, (copy, last_record)) in &imports {
+            if copy.directory.is_dir() && self.judged.iter().all(|log| log.name != *name) {
+                self.judged.extend(judge(copy, memories, keys)?);
+            }
+            for log in self.judged.iter_mut().filter(|log| log.name == *name) {
+                log.excuse_lost_tail(last_record);
+            }
+        }
+        Ok(imports.into_keys().collect())
     }
 
     fn print(&self) {
@@ -155,6 +192,30 @@ impl Report {
     }
 }
 
+impl Judged {
+    /// Accepts the absence of the records after the last one that reached the backups.
+    fn excuse_lost_tail(&mut self, last_record: &str) {
+        let is_last = |leaf: &_| hex::encode(leaf) == last_record;
+        let RememberedLog { first, leaves, .. } = &self.remembered;
+        let remembered_until = first + leaves.len() as u64;
+        let stored_until = match leaves.iter().rposition(is_last) {
+            Some(at) => first + at as u64 + 1,
+            // The backups were ahead of the hashes, so only the import's record vouches for the end.
+            None => {
+                if !self.text.leaves.last().is_some_and(is_last) {
+                    let record = remembered_until + self.verdict.not_covered;
+                    self.verdict.problems.push(Problem::Dropped { record });
+                }
+                self.lost_tail = Some(0);
+                return;
+            }
+        };
+        let is_tail = |problem: &Problem| matches!(problem, Problem::Dropped { record } if *record >= stored_until);
+        self.verdict.problems.retain(|problem| !is_tail(problem));
+        self.lost_tail = Some(remembered_until - stored_until);
+    }
+}
+
 /// None if nobody remembers it.
 fn judge(log: &Log, memories: &Memories, keys: Option<&Keys>) -> Result<Option<Judged>, Failure> {
     for name in memories.names_of(log) {
@@ -184,6 +245,7 @@ fn judge(log: &Log, memories: &Memories, keys: Option<&Keys>) -> Result<Option<J
         return Ok(Some(Judged {
             name: name.clone(),
             signers: signers.transpose()?,
+            lost_tail: None,
             directory: log.directory.clone(),
             text,
             deleted_until,
@@ -216,6 +278,14 @@ fn print(log: &Judged) {
         "{name}: {genuine} of {all} records match their stored hashes; {not_covered} newer ones \
          are not covered yet"
     );
+    if let Some(count @ 1..) = log.lost_tail {
+        let end = remembered.first + all as u64;
+        say!(
+            "  records {} to {} were lost with the node, before they reached the backups",
+            end - count,
+            end - 1
+        );
+    }
     if *forgotten > 0 {
         say!("  {forgotten} older ones no longer have stored hashes, and were not checked");
     }
@@ -275,6 +345,7 @@ fn shown(log: &Judged) -> Value {
         "genuine": log.verdict.genuine,
         "notCovered": log.verdict.not_covered,
         "forgotten": log.verdict.forgotten,
+        "lostTail": log.lost_tail,
         "deletedUntil": log.deleted_until,
         "signedBy": log.signers.as_ref().map(|signers| &signers.regions),
         "problems": sentences(log),

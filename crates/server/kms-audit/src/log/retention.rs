@@ -23,7 +23,7 @@ impl Retention {
     }
 
     /// The time of the oldest record that has to stay, in seconds since 1970.
-    pub(crate) fn oldest_s(&self, now: Timestamp) -> Option<u64> {
+    pub fn oldest_s(&self, now: Timestamp) -> Option<u64> {
         Some((now.as_millis() / 1000).saturating_sub(u64::from(self.days?) * DAY_S))
     }
 

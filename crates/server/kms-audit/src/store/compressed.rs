@@ -92,7 +92,7 @@ fn most_stored_bytes() -> usize {
     zstd_safe::compress_bound(MOST_FRAME_BYTES as usize)
 }
 
-fn failure(code: usize) -> io::Error {
+pub(super) fn failure(code: usize) -> io::Error {
     io::Error::other(zstd_safe::get_error_name(code))
 }
 

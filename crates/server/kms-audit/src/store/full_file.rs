@@ -45,8 +45,8 @@ pub struct FullFile {
 }
 
 /// The lines of a file, however they are stored.
-pub(crate) trait Lines: Read + Seek {}
-impl<T: Read + Seek> Lines for T {}
+pub trait Lines: Read + Seek + Send {}
+impl<T: Read + Seek + Send> Lines for T {}
 
 /// Oldest first: their names have the time of their first record.
 pub(crate) fn full_files(directory: &Path, stem: &str) -> io::Result<Vec<PathBuf>> {
@@ -167,6 +167,11 @@ impl FullFile {
     pub fn stored(&self) -> io::Result<(String, File)> {
         let path = stored_path(&self.path);
         Ok((name_of(&path).to_owned(), File::open(&path)?))
+    }
+
+    /// Opens its lines, whether or not it is compressed.
+    pub fn open(&self) -> io::Result<Box<dyn Lines>> {
+        open(&self.path)
     }
 
     /// Where it lies once it is compressed.

@@ -13,8 +13,9 @@
 use kms_types::{NodeId, Timestamp};
 use parking_lot::Mutex;
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
-    io::{self, Write},
+    io::{self, SeekFrom, Write},
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
@@ -26,7 +27,7 @@ use crate::{
         compressed::Decompressor,
         disk::{has_room, private},
         full_file::{self, COMPRESSED, FullFile, INDEX, MOST_FILE_BYTES, PART, PLAIN, stem_of},
-        listing::if_there,
+        listing::{if_there, snapshot},
     },
     witness::memory::MOST_LOGS,
 };
@@ -140,6 +141,37 @@ impl Copies {
         Ok(here)
     }
 
+    /// Takes a piece of a compressed file of a lost log, in place of a shorter copy. Returns the
+    /// length of the records that the complete copy has then.
+    pub fn import(&self, node: NodeId, part: Part<'_>) -> Result<u64, CopyError> {
+        let not_its_file = || CopyError::NotItsFile(part.file.to_owned());
+        let stem =
+            stem_of_full_file(node, part.file).filter(|_| part.length_bytes <= MOST_FILE_BYTES);
+        let (stem, id) = stem.zip(part.log_id).ok_or_else(not_its_file)?;
+        let path = self.directory.join(format!("{node}-{id:016x}"));
+        let plain = path.join(stem).with_extension(PLAIN);
+        let whole = plain.with_extension(COMPRESSED);
+        let _one = self.taking.lock();
+        if !part.data.is_empty() {
+            super::create_dirs(&self.directory, &path)?;
+            log_id(&Folder { node, path }.id_path(), id.to_be_bytes())?;
+            let unfinished = whole.with_extension(PART);
+            if part.offset_bytes == 0 {
+                if_there(fs::remove_file(&unfinished))?;
+            }
+            if self.append(&unfinished, part)? == part.length_bytes {
+                if_there(fs::remove_file(plain.with_extension(INDEX)))?;
+                finish(&whole, &plain)?
+                    .then_some(())
+                    .ok_or_else(not_its_file)?;
+            }
+        }
+        // A damaged copy is imported again.
+        let length_bytes =
+            full_file::open(&plain).and_then(|mut lines| lines.seek(SeekFrom::End(0)));
+        Ok(length_bytes.unwrap_or_default())
+    }
+
     /// Sets the files of another log of this node aside: its node no longer answers for them.
     fn make_present(&self, node: NodeId, id: u64) -> Result<(), CopyError> {
         let present = self.present(node);
@@ -218,6 +250,18 @@ impl Copies {
         let mut files = Vec::new();
         for folder in self.folders()? {
             files.extend(self.files_of(&folder)?);
+        }
+        Ok(files)
+    }
+
+    /// Returns the files, complete or not, of the logs that none of the `members` writes any more.
+    pub fn orphaned_files(&self, members: &BTreeSet<NodeId>) -> io::Result<Vec<PathBuf>> {
+        let mut files = Vec::new();
+        for Folder { node, path } in self.folders()? {
+            if !members.contains(&node) || path != self.present(node).path {
+                let listed = snapshot(&path)?.into_iter();
+                files.extend(listed.map(|file| full_file::stored_path(&file.path)));
+            }
         }
         Ok(files)
     }

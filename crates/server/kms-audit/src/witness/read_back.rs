@@ -10,7 +10,10 @@ use std::{
 };
 
 use crate::{
-    record::deletion::deletion,
+    record::{
+        deletion::deletion,
+        import::{ImportedLog, imported_log},
+    },
     store::{
         full_file::{check_unambiguous, stored_path},
         listing::{Listed, files_of_records, if_there, snapshot},
@@ -31,6 +34,8 @@ pub struct LogText {
     files: Vec<(PathBuf, usize)>,
     /// The hash of each record of a deletion, and up to which record it goes.
     deletions: HashMap<Hash, u64>,
+    /// The hash of each record of an import, and what it says.
+    imports: HashMap<Hash, ImportedLog>,
     /// What is wrong with files as a whole. The others are read all the same.
     pub unreadable: Vec<String>,
     /// One was gone when it was its turn.
@@ -96,6 +101,8 @@ impl LogText {
             self.leaves.push(hash);
             self.deletions
                 .extend(deletion(&line).map(|until| (hash, until)));
+            self.imports
+                .extend(imported_log(&line).map(|log| (hash, log)));
         }
         Ok(())
     }
@@ -114,6 +121,15 @@ impl LogText {
             .filter_map(|hash| self.deletions.get(hash));
         let forgotten = self.said_deleted_until().min(remembered.first);
         known.copied().fold(forgotten, u64::max)
+    }
+
+    /// Returns the imports whose records are remembered, oldest first. Anyone can write others.
+    pub fn imports(&self, remembered: &RememberedLog) -> Vec<ImportedLog> {
+        let known = remembered
+            .leaves
+            .iter()
+            .filter_map(|hash| self.imports.get(hash));
+        known.cloned().collect()
     }
 
     /// In which file a line stands, and which line of it that is, from 1.

@@ -5,6 +5,7 @@ use kms_admin::{AdminError, BackupParts, admin_messages as pb};
 use kms_backup::BackupError;
 use kms_crypto::RecoveryPublic;
 use kms_engine::entropy::OsEntropy;
+use kms_state::{Level, Notice, decode, encode};
 use std::{
     collections::BTreeSet,
     io::{self, Write},
@@ -12,7 +13,7 @@ use std::{
 use tokio::sync::mpsc;
 
 use super::{Admin, Reply, audited::Answer};
-use crate::backup::{self, Source, Trigger, UnfitState};
+use crate::backup::{self, Source, Trigger, UnfitState, manual};
 
 /// Content of one part.
 const PART_BYTES: usize = 1 << 20;
@@ -40,6 +41,8 @@ impl Admin {
         })?;
         let continued_positions =
             backup::continued_positions(&applied.state, request.earlier_positions);
+        let is_marked =
+            self.config.backup.is_none() && applied.state.level() >= Level::MANUAL_BACKUP_MARK;
         let domain_keys = backup::domain_keys(&self.access_keys.keyring, &applied.state);
         let source = Source {
             signer: Some(self.certificates.tls.now()),
@@ -53,6 +56,7 @@ impl Admin {
         // The state is one version that later entries do not change: nobody waits for this.
         tokio::task::spawn_blocking(move || {
             let next = pb::BackupPart {
+                mark: is_marked.then(|| encode(&manual::mark_of(&source.applied.state))),
                 continued_positions,
                 lacks_settings,
                 ..Default::default()
@@ -65,6 +69,27 @@ impl Admin {
             receiver.recv().await.map(|part| (part, receiver))
         });
         Ok(parts.boxed())
+    }
+
+    /// The node cannot tell whether a backup that it has sent was stored, so the operator says so.
+    pub(super) async fn note_backup(
+        &self,
+        request: pb::RecordBackupRequest,
+    ) -> Reply<pb::ChangeReply> {
+        let mark = decode(&request.mark).map_err(|error| AdminError::Invalid(error.to_string()))?;
+        let state = self.linearizable_state().await?;
+        // A mark from the future would hide later keys.
+        let mark = manual::mark_of(&state).min(mark);
+        if state.level() >= Level::MANUAL_BACKUP_MARK && mark > manual::recorded_mark(&state) {
+            let notice = (manual::NOTICE.to_owned(), Notice::BackedUp(mark));
+            self.change_notices(&[notice], &[]).await?;
+        }
+        super::done("the backup is recorded")
+    }
+
+    pub(super) fn manual_backup_alarm(&self) -> Option<String> {
+        (self.config.needs_manual_backups() && self.group.is_leader())
+            .then(|| manual::alarm(&self.group.applied().state, self.group.record_time()))?
     }
 
     /// Only configured keys and the kit: an operator's certificate opens no key material, and

@@ -1,6 +1,8 @@
 //! The commands that need an offline key, and the check that ends a recovery.
 
 use kms_admin::{AdminError, admin_messages as pb};
+use kms_audit::{IMPORTED, ImportedLog, Part};
+use kms_os::error::explain;
 use kms_region::{Order, OrderError, OrderedAction, deployment_orders};
 use kms_state::{Command, Expectation, Origin, Outcome, Proposal, SignedOrder, State, decode};
 use kms_types::{AccountId, CustomerKeyManager};
@@ -8,7 +10,7 @@ use serde_json::json;
 use zeroize::Zeroizing;
 
 use super::{Admin, Reply, aside, audited::Answer, deployment::refused, done, records::find_key};
-use crate::backup::test_ciphertext;
+use crate::{audit::backups::is_predecessor, backup::test_ciphertext};
 
 const MAX_CIPHERTEXTS: usize = 1_000;
 
@@ -67,14 +69,80 @@ impl Admin {
     ) -> Reply<pb::ChangeReply> {
         let encoded = Zeroizing::new(request.secrets);
         let state = self.linearizable_state().await?;
-        let is_signed = |it: &_| deployment_orders::is_signed_offline(&state, &*self.operators, it);
-        let signed = request.order.map(SignedOrder::from).filter(is_signed);
-        let signed = signed.ok_or_else(|| refused(OrderError::NotOffline))?;
         let digest = kms_crypto::sha256(&[&encoded]);
-        check_order(&state, &signed, &OrderedAction::RestoreSecrets { digest })?;
+        self.check_offline_order(
+            &state,
+            request.order,
+            &OrderedAction::RestoreSecrets { digest },
+        )?;
         let secrets: Vec<_> = decode(&encoded).map_err(|_| refused(OrderError::Other))?;
         let restored = self.access_keys.restore_secrets(&secrets).await;
         done(restored.map_err(|why| AdminError::Unavailable(why.into()))?)
+    }
+
+    /// An operator alone must not be able to add to the audit log, or to excuse lost records.
+    pub(super) async fn take_audit_records(
+        &self,
+        request: pb::ImportAuditRequest,
+    ) -> Reply<pb::ImportAuditReply> {
+        let piece = request.content.unwrap_or_default();
+        let state = self.linearizable_state().await?;
+        if !piece
+            .incarnation
+            .parse()
+            .is_ok_and(|it| is_predecessor(&state, it))
+        {
+            return Ok(pb::ImportAuditReply::default());
+        }
+        if !piece.data.is_empty() || piece.last_record.is_some() {
+            let digest = piece.digest();
+            self.check_offline_order(
+                &state,
+                request.order,
+                &OrderedAction::ImportAudit { digest },
+            )?;
+        }
+        if let Some(last_record) = &piece.last_record {
+            let log = ImportedLog {
+                node: piece.node,
+                log_id: format!("{:016x}", piece.log_id),
+                last_record: hex::encode(last_record),
+            };
+            self.audited(IMPORTED, json!(log), async { done("") })
+                .await?;
+        }
+        let copies = self.audit_copies.clone();
+        let import = move || {
+            let part = Part {
+                log_id: Some(piece.log_id),
+                file: &piece.file,
+                length_bytes: piece.length_bytes,
+                offset_bytes: piece.offset_bytes,
+                data: &piece.data,
+            };
+            copies.import(piece.node, part)
+        };
+        let stored_bytes = aside(import)
+            .await?
+            .map_err(|error| AdminError::Refused(explain(&error)))?;
+        Ok(pb::ImportAuditReply {
+            stored_bytes: Some(stored_bytes),
+        })
+    }
+
+    fn check_offline_order(
+        &self,
+        state: &State,
+        order: Option<pb::Order>,
+        action: &OrderedAction,
+    ) -> Reply<()> {
+        let is_signed = |it: &_| deployment_orders::is_signed_offline(state, &*self.operators, it);
+        let signed = order.map(SignedOrder::from).filter(is_signed);
+        check_order(
+            state,
+            &signed.ok_or_else(|| refused(OrderError::NotOffline))?,
+            action,
+        )
     }
 
     pub(super) async fn recovery_problems(&self, ciphertexts: Vec<Vec<u8>>) -> Reply<Vec<String>> {

@@ -132,6 +132,7 @@ impl Admin {
             .chain(self.key_files.unusable.alarm())
             .chain(self.group.clock_error_ms().and_then(clock::own_alarm))
             .chain(backups.flat_map(|plan| plan.watch.alarms(Instant::now())))
+            .chain(self.manual_backup_alarm())
             .chain(of_region.unwrap_or_default())
             .collect()
     }

@@ -138,7 +138,7 @@ fn describe_restore(state: &State, from_s: Option<u32>, has_more: bool) -> Optio
         None => "that".to_owned(),
     };
     Some(Tree::Text(format!(
-        "This Region was restored, and lacks its records from before {when}."
+        "This Region was restored, and may lack records from before {when}."
     )))
 }
 

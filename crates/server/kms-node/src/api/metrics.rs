@@ -24,6 +24,7 @@ pub(crate) struct Metrics {
     pub(crate) root_tokens: Arc<RootTokens>,
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) backups: Option<Arc<BackupPlan>>,
+    pub(crate) needs_manual_backups: bool,
 }
 
 impl Metrics {
@@ -37,7 +38,10 @@ impl Metrics {
         self.certificates.write_metrics(&mut page);
         domain_keys::write_metrics(&mut page, &state);
         RestrictedKeys::of(group).write_metrics(&mut page);
-        backup::write_metrics(&mut page, self.backups.as_ref().map(|plan| &plan.watch));
+        let is_manual_overdue = (self.needs_manual_backups && group.is_leader())
+            .then(|| backup::manual::alarm(&state, group.record_time()).is_some());
+        let watch = self.backups.as_ref().map(|plan| &plan.watch);
+        backup::write_metrics(&mut page, watch, is_manual_overdue);
         self.audit_scrub.write_metrics(&mut page);
         self.covered.write_metrics(&mut page);
         api.calls.write_metrics(&mut page);

@@ -2,31 +2,30 @@
 //! the place that the operator has named gets one, and the oldest are deleted when they are more,
 //! or older, than is to stay. Each deletion is a record, so that what is left still verifies (G2).
 
-use kms_archive::{Archive, BoxError, Content};
+use kms_archive::{Archive, BoxError};
 use kms_audit::{
     AuditError, AuditLog, Copies, DELETED, Event, FullFile, Record, Retention, UserIdentity,
 };
 use kms_engine::{entropy::OsEntropy, group::Group, rounds::next_round};
-use kms_os::file::has_same_bytes;
 use kms_raft::{NodeIncarnation, blocking};
 use kms_types::{Entropy, NodeId, Region, Timestamp};
 use serde_json::json;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::File,
-    io::{self, Read, Seek, Write},
+    io,
+    path::PathBuf,
     sync::Arc,
     time::Duration,
 };
 use tokio::time::Instant;
 
 use crate::audit::copies::{audit_copy_holders, copy_audit_file, has_partial_audit_copy};
+use crate::audit::{archive::AuditArchive, backups::AuditBackups};
 use crate::telemetry::task_alarms;
 
 /// Between two looks at whether there is something to do.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// An archive is listed about once a minute, and less often if it is so large that this takes long.
-const LISTING_PAUSE_FACTOR: u32 = 300;
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
 /// After this many failures a node is left alone until the next round: it is probably down.
 const MAX_FAILED_COPIES: usize = 4;
 
@@ -38,6 +37,7 @@ pub(crate) struct AuditFiles {
     pub(crate) region: Region,
     pub(crate) retention: Retention,
     pub(crate) archive: Option<Archive>,
+    pub(crate) backups: Option<Arc<AuditBackups>>,
     pub(crate) is_compressing: bool,
 }
 
@@ -48,10 +48,9 @@ struct Done {
     holders: Vec<(NodeId, NodeIncarnation)>,
     /// For each file, the nodes that were asked, and whether each has a copy.
     copied: BTreeMap<FullFile, BTreeMap<NodeId, bool>>,
-    /// What the archive has; not known before it was asked.
-    archived: Option<BTreeSet<String>>,
-    /// When to check again that the archive is still there.
-    next_listing: Option<Instant>,
+    archive: Option<AuditArchive>,
+    /// When to look for expired records in the backups, unless a file is deleted before.
+    next_expiry: Option<Instant>,
 }
 
 /// While this stays the same, nothing new is to be done. There may be many thousands of files.
@@ -71,6 +70,7 @@ impl AuditFiles {
     }
 
     async fn look_after_copies(&self) {
+        let mut archived = BTreeSet::new();
         let mut finished = None;
         loop {
             next_round(INTERVAL).await;
@@ -78,10 +78,7 @@ impl AuditFiles {
             if finished.replace(minute(now)) == Some(minute(now)) {
                 continue;
             }
-            let copies = self.copies.clone();
-            let deleted = blocking(move || copies.delete_outdated(now))
-                .await
-                .flatten();
+            let deleted = self.delete_outdated_copies(now, &mut archived).await;
             task_alarms::observe("delete old copies of audit files", &deleted);
             if let Err(error) = deleted {
                 tracing::warn!(%error, "cannot delete old copies of audit files");
@@ -89,8 +86,39 @@ impl AuditFiles {
         }
     }
 
+    /// A node archives its own files. Those of a lost one exist only as copies, so they go first.
+    async fn delete_outdated_copies(
+        &self,
+        now: Timestamp,
+        archived: &mut BTreeSet<PathBuf>,
+    ) -> Result<(), BoxError> {
+        if let Some(archive) = self
+            .archive
+            .clone()
+            .filter(|_| self.retention != Retention::default())
+        {
+            let archive = AuditArchive::new(archive, self.region.clone());
+            let (copies, members) = (
+                self.copies.clone(),
+                self.group.member_ids().into_iter().collect(),
+            );
+            for path in blocking(move || copies.orphaned_files(&members)).await?? {
+                if !archived.contains(&path) {
+                    archive.store_orphan(path.clone()).await?;
+                    archived.insert(path);
+                }
+            }
+        }
+        let copies = self.copies.clone();
+        Ok(blocking(move || copies.delete_outdated(now)).await??)
+    }
+
     async fn look_after_own(&self) {
-        let mut done = Done::default();
+        let archive = self.archive.clone();
+        let mut done = Done {
+            archive: archive.map(|archive| AuditArchive::new(archive, self.region.clone())),
+            ..Done::default()
+        };
         let mut finished = None;
         loop {
             next_round(INTERVAL).await;
@@ -118,14 +146,11 @@ impl AuditFiles {
         };
         let is_compressed = self.compress_all(&files).await;
         let is_copied = self.copy_all(&files, done).await;
-        let archived = match &self.archive {
-            Some(archive) => self
-                .keep_all(archive, &files, done)
-                .await
-                .inspect_err(|error| {
-                    let to = archive.location();
-                    tracing::warn!(%error, %to, "full audit files are not archived yet");
-                }),
+        let archived = match &mut done.archive {
+            Some(archive) => archive.store_all(&files).await.inspect_err(|error| {
+                let to = archive.archive.location();
+                tracing::warn!(%error, %to, "full audit files are not archived yet");
+            }),
             None => Ok(()),
         };
         task_alarms::observe("archive audit files", &archived);
@@ -225,55 +250,27 @@ impl AuditFiles {
         Ok(true)
     }
 
-    async fn keep_all(
-        &self,
-        archive: &Archive,
-        files: &[FullFile],
-        done: &mut Done,
-    ) -> Result<(), BoxError> {
-        let began = Instant::now();
-        if done.next_listing.is_none_or(|due| due <= began) {
-            let stored = archive.list().await?.into_iter();
-            // Only the first listing counts, so that what a lifecycle rule deletes stays deleted.
-            done.archived
-                .get_or_insert_with(|| stored.map(|stored| stored.name).collect());
-            done.next_listing = Some(began + began.elapsed() * LISTING_PAUSE_FACTOR);
-        }
-        let archived = done.archived.get_or_insert_default();
-        for file in files {
-            if !self.is_among(archived, file) {
-                let file = file.clone();
-                let (name, file) = blocking(move || file.stored()).await??;
-                let name = self.archived_name(&name);
-                archive.keep(&name, FileContent(file)).await?;
-                archived.insert(name);
-            }
-        }
-        Ok(())
-    }
-
-    /// Compressed or not.
-    fn is_among(&self, archived: &BTreeSet<String>, file: &FullFile) -> bool {
-        let mut names = file.names().into_iter();
-        names.any(|name| archived.contains(&self.archived_name(&name)))
-    }
-
-    /// Nodes of several Regions may share one place.
-    fn archived_name(&self, name: &str) -> String {
-        format!("{}-{name}", self.region)
-    }
-
-    async fn delete_outdated(&self, files: Vec<FullFile>, done: &Done) -> io::Result<()> {
+    /// Deletes a file only once its content is verified in the archive and in the backups.
+    async fn delete_outdated(&self, files: Vec<FullFile>, done: &mut Done) -> Result<(), BoxError> {
         let now = self.group.applied().state.region_time();
         let retention = self.retention;
-        let outdated = blocking(move || retention.outdated(files, now)).await;
-        for file in outdated.map_err(io::Error::other)? {
-            let archived = done.archived.as_ref();
-            let is_archived = archived.is_some_and(|all| self.is_among(all, &file));
-            if self.archive.is_some() && !is_archived {
-                return Ok(());
+        let backups = self.backups.as_ref().filter(|backups| backups.is_enabled());
+        for file in blocking(move || retention.outdated(files, now)).await? {
+            if let Some(archive) = &done.archive {
+                archive.store_verified(&file).await?;
+            }
+            if let Some(backups) = backups {
+                backups.store_verified(&file).await?;
             }
             self.delete(file).await?;
+            done.next_expiry = None;
+        }
+        let began = Instant::now();
+        if let Some(backups) = backups.filter(|_| retention != Retention::default())
+            && done.next_expiry.is_none_or(|due| due <= began)
+        {
+            backups.delete_expired(retention).await?;
+            done.next_expiry = Some(began + EXPIRY_INTERVAL);
         }
         Ok(())
     }
@@ -318,42 +315,4 @@ impl AuditFiles {
 
 fn minute(time: Timestamp) -> u64 {
     time.as_millis() / 60_000
-}
-
-/// A full file as it goes to an archive.
-struct FileContent(File);
-
-impl Content for FileContent {
-    fn write(&mut self, out: &mut dyn Write) -> Result<(), BoxError> {
-        self.0.rewind()?;
-        io::copy(&mut self.0, out)?;
-        Ok(())
-    }
-
-    fn check(&mut self, input: &mut dyn Read) -> Result<(), BoxError> {
-        self.0.rewind()?;
-        match has_same_bytes(&self.0, input)? {
-            true => Ok(()),
-            false => Err("the archived copy does not match the audit file".into()),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_an_archive_has_is_compared_to_its_end() {
-        let text = vec![b'x'; (1 << 20) + 7];
-        let mut content = FileContent(tempfile::tempfile().unwrap());
-        content.0.write_all(&text).unwrap();
-        let mut written = Vec::new();
-        content.write(&mut written).unwrap();
-        assert_eq!(written, text);
-        content.check(&mut written.as_slice()).unwrap();
-        for wrong in [&text[1..], &[&text[..], b"x"].concat(), b""] {
-            assert!(content.check(&mut &wrong[..]).is_err());
-        }
-    }
 }

@@ -20,7 +20,9 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::{
-    BackupWatch, LastBackup, NoDomainKey, domain_keys, read_recipient,
+    BackupWatch, LastBackup, NoDomainKey,
+    audit_segment::AUDIT_DIRECTORY,
+    domain_keys, read_recipient,
     watch::LocationReport,
     writer::{ChainWriter, WriteError},
 };
@@ -45,10 +47,12 @@ const AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// What the node's configuration says of them, opened.
 pub(crate) struct BackupPlan {
     archive: Archive,
+    /// Where the audit records go.
+    pub(crate) audit_archive: Archive,
     region: Region,
     pub(crate) recipients: Arc<[RecoveryPublic]>,
     retention: Retention,
-    mode: RegionMode,
+    pub(crate) mode: RegionMode,
     pub(crate) watch: BackupWatch,
 }
 
@@ -65,11 +69,13 @@ impl BackupPlan {
         let recipients: Vec<_> = recipients.collect::<Result<_, _>>()?;
         let writer = format!("{}-node-{}", config.region, config.node);
         let clock = Arc::new(move || clock.now());
-        let archive = Archive::open(backup.to.clone(), &writer, &backup.bucket(), clock)?;
+        let open = |to| Archive::open(to, &writer, &backup.bucket(), clock.clone());
+        let archive = open(backup.to.clone())?;
         let every = Duration::from_secs(backup.every_s);
         Ok(Some(Self {
             watch: BackupWatch::new(archive.location().to_string(), every),
             archive,
+            audit_archive: open(backup.to.join(AUDIT_DIRECTORY))?.subordinate(),
             region: config.region.clone(),
             recipients: recipients.into(),
             mode: config.mode(),

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::telemetry::metrics::{Page, flag, whole};
 
 /// A state that no backup has for so long is a reason to look.
-const LATE_AFTER: Duration = Duration::from_secs(300);
+pub(super) const LATE_AFTER: Duration = Duration::from_secs(300);
 
 /// The newest state that can be had back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -228,20 +228,20 @@ impl BackupWatch {
     }
 }
 
-pub(crate) fn write_metrics(page: &mut Page, watch: Option<&BackupWatch>) {
+/// `is_manual_overdue` is `None` unless this node leads a Region that relies on manual backups.
+pub(crate) fn write_metrics(
+    page: &mut Page,
+    watch: Option<&BackupWatch>,
+    is_manual_overdue: Option<bool>,
+) {
     page.gauge(
         "meridian_backup_configured",
         "1 if this node is configured to take backups when it is the leader.",
         flag(watch.is_some()),
     );
-    if let Some(watch) = watch {
-        backups(page, watch, Instant::now());
-    }
-}
-
-/// Only the leader makes them, and only it knows.
-fn backups(page: &mut Page, watch: &BackupWatch, now: Instant) {
-    let Some(is_overdue) = watch.is_overdue(now) else {
+    let now = Instant::now();
+    // Only the leader makes backups, and only it knows.
+    let Some(is_overdue) = watch.map_or(is_manual_overdue, |watch| watch.is_overdue(now)) else {
         return;
     };
     page.gauge(
@@ -249,6 +249,9 @@ fn backups(page: &mut Page, watch: &BackupWatch, now: Instant) {
         "1 if recent changes are not backed up, or a full backup is overdue.",
         flag(is_overdue),
     );
+    let Some(watch) = watch else {
+        return;
+    };
     page.gauge(
         "meridian_backup_succeeded",
         "1 when this leader has made a backup, and has not found it unusable since.",

@@ -315,7 +315,7 @@ fn check_clients(tls: &kms_pki::api_tls::TlsFiles) -> Result<(), ConfigError> {
 }
 
 /// Only numbers count: what a name stands for is decided elsewhere, and may change.
-fn is_loopback(address: &str) -> bool {
+pub(super) fn is_loopback(address: &str) -> bool {
     address
         .parse::<SocketAddr>()
         .is_ok_and(|address| address.ip().is_loopback())

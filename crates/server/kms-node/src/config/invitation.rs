@@ -112,6 +112,11 @@ impl Invitation {
         if self.deployment != config.deployment {
             return foreign("deployment");
         }
+        // A Region in test mode has well-known secrets, and must not get a deployment's keys.
+        let mut addresses = self.nodes.values().flatten();
+        if config.local.is_some() && !addresses.all(|it| super::check::is_loopback(it)) {
+            return foreign("mode (`[local]` cannot join Regions beyond loopback)");
+        }
         match self.directory.voters.get(&config.region) {
             None => foreign("name"),
             Some(Voter { incarnation, .. }) if *incarnation != config.incarnation => {

@@ -14,7 +14,7 @@ use std::{
 use zeroize::Zeroizing;
 
 /// A PKCS#11 token that opens the root key file.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Deserialize, serde::Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct RootTokenConfig {
     /// The vendor's PKCS#11 library.

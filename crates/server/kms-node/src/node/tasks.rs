@@ -31,8 +31,8 @@ use crate::{
         xks_proxy::XksProxy,
     },
     audit::{
-        countersigned::Countersigning, feed::AuditFeed, files::AuditFiles, mirror::AuditMirror,
-        outbox::AuditOutbox, service_events::AuditWriter,
+        backups::AuditBackups, countersigned::Countersigning, feed::AuditFeed, files::AuditFiles,
+        mirror::AuditMirror, outbox::AuditOutbox, service_events::AuditWriter,
     },
     backup::ScheduledBackups,
     keys::{access_keys::AccessKeys, credentials::ConfiguredCredentials, domain_keys::Rewrapping},
@@ -192,7 +192,21 @@ impl Node {
             tasks.add_endless(exporter.run());
         }
 
+        let audit_backups = self.backups.clone().map(|plan| {
+            Arc::new(AuditBackups {
+                audit: self.audit.clone(),
+                group: self.group.clone(),
+                incarnation: self.config.incarnation,
+                plan,
+                tls: self.certificates.tls.clone(),
+                has_lost_segments: Default::default(),
+            })
+        });
+        if let Some(backups) = audit_backups.clone() {
+            tasks.add_endless(backups.run());
+        }
         let audit_files = AuditFiles {
+            backups: audit_backups,
             audit: self.audit.clone(),
             group: self.group.clone(),
             region: self.config.region.clone(),
@@ -402,6 +416,7 @@ impl Node {
                 self.audit_copies.clone(),
                 self.config.region.clone(),
             ),
+            audit_copies: self.audit_copies.clone(),
             audit_scrub: self.audit_scrub.clone(),
             space: self.space.clone(),
             certificates: self.certificates.clone(),
@@ -423,6 +438,7 @@ impl Node {
             space: self.space.clone(),
             covered: self.covered.clone(),
             certificates: self.certificates.clone(),
+            needs_manual_backups: self.config.needs_manual_backups(),
             backups: self.backups.clone(),
         };
         let decider = Decider::new(

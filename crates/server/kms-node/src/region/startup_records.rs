@@ -2,15 +2,20 @@
 //! kit, the orders of its invitation, and its profile.
 
 use kms_admin::OperatorOrders;
-use kms_engine::group::{Group, ProposeError};
+use kms_engine::{
+    group::{Group, ProposeError},
+    rounds::next_round,
+};
 use kms_region::deployment_orders;
 use kms_state::{Command, OperatorKey, SignedOrder, State};
 use kms_types::Timestamp;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::config::{NodeConfig, invitation::Invitation};
+use crate::config::{NodeConfig, ProfileSource, invitation::Invitation};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The root key can be sealed, and the clients' authority replaced, while the node runs.
+const PROFILE_INTERVAL: Duration = Duration::from_secs(5);
 const PROFILE_WAIT: Duration = Duration::from_secs(3);
 
 pub(crate) struct StartupRecords {
@@ -18,7 +23,7 @@ pub(crate) struct StartupRecords {
     operators: Arc<OperatorOrders>,
     orders: Vec<SignedOrder>,
     revoked: BTreeMap<OperatorKey, Timestamp>,
-    profile: Option<String>,
+    profile: Option<ProfileSource>,
 }
 
 impl StartupRecords {
@@ -43,10 +48,18 @@ impl StartupRecords {
         self.group.until_floor().await;
         loop {
             self.group.until_leader().await;
-            match self.apply_orders().await.is_ok() && self.record_profile().await {
-                true => self.group.until_not_leader().await,
-                false => tokio::time::sleep(RETRY_PAUSE).await,
+            if self.apply_orders().await.is_ok() {
+                let follow = async {
+                    while self.record_profile().await {
+                        next_round(PROFILE_INTERVAL).await;
+                    }
+                };
+                tokio::select! {
+                    () = follow => {}
+                    () = self.group.until_not_leader() => continue,
+                }
             }
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
@@ -69,9 +82,14 @@ impl StartupRecords {
     /// A backup calls this first. Right after a start it would lack the settings, or have old ones.
     /// Returns whether they are recorded.
     pub(crate) async fn wait_for_profile(&self) -> bool {
+        let text = self.current_profile().await;
+        if self.group.is_leader() {
+            // A failure shows below.
+            let _ = tokio::time::timeout(PROFILE_WAIT, self.record_profile()).await;
+        }
         let is_recorded = |state: &State| {
             // A follower's settings may differ from those that its leader records.
-            self.unrecorded_profile(state).is_none()
+            text.as_ref().is_none_or(|text| !is_unrecorded(state, text))
                 || !self.group.is_leader() && state.running_since().is_some()
         };
         self.group
@@ -86,9 +104,8 @@ impl StartupRecords {
         // none.
         let mut applied = self.group.watch_applied();
         let has_ticked = applied.wait_for(|it| it.ticked_at.is_some()).await.is_ok();
-        let Some(text) = self
-            .unrecorded_profile(&self.group.applied().state)
-            .cloned()
+        let text = self.current_profile().await;
+        let Some(text) = text.filter(|text| is_unrecorded(&self.group.applied().state, text))
         else {
             return true;
         };
@@ -96,10 +113,12 @@ impl StartupRecords {
         has_ticked && self.group.is_leader() && self.group.propose(proposal).await.is_ok()
     }
 
-    fn unrecorded_profile(&self, state: &State) -> Option<&String> {
-        self.profile.as_ref().filter(|text| {
-            state.is_bootstrapped()
-                && (state.profile() != Some(text) || state.running_since().is_none())
-        })
+    async fn current_profile(&self) -> Option<String> {
+        let ProfileSource(read) = self.profile.clone()?;
+        kms_raft::blocking(move || read()).await.ok()?
     }
+}
+
+fn is_unrecorded(state: &State, profile: &str) -> bool {
+    state.is_bootstrapped() && (state.profile() != Some(profile) || state.running_since().is_none())
 }

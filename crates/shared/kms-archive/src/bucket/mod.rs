@@ -138,7 +138,8 @@ impl Bucket {
         let mut found = Vec::new();
         let mut next: Option<String> = None;
         loop {
-            let mut query = format!("list-type=2&prefix={full_prefix}");
+            // Without the delimiter, every listing would page through the audit records.
+            let mut query = format!("list-type=2&prefix={full_prefix}&delimiter=%2F");
             if let Some(token) = &next {
                 query.push_str(&format!("&continuation-token={}", percent::encode(token)));
             }

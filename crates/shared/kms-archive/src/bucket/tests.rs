@@ -249,7 +249,7 @@ async fn short_objects_are_sent_at_once_and_long_ones_in_parts() {
             "PUT partNumber=3&uploadId=a%2Fb",
             "POST uploadId=a%2Fb",
             "GET ",
-            "GET list-type=2&prefix=kms%2F",
+            "GET list-type=2&prefix=kms%2F&delimiter=%2F",
             "DELETE "
         ]
     );

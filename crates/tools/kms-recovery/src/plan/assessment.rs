@@ -42,6 +42,7 @@ impl Plan {
         if let Some(name) = request
             .carry_from
             .iter()
+            .chain(&request.drop_denials_of)
             .find(|name| !self.passed_over.iter().any(|it| it.has_name(name)))
         {
             return Err(RecoveryError::UnknownDonor(name.clone()));
@@ -344,13 +345,14 @@ impl<'a> Assessment<'a> {
                 "no source has the secret of this access key",
             );
         }
-        for setting in &profile.omitted {
-            let kind = match setting.as_str() {
-                "api_tls.client_ca" => FindingKind::WorksAgain,
-                _ => FindingKind::Changed,
-            };
+        // Restrictions are carried, supplied or waived.
+        for setting in profile
+            .omitted
+            .iter()
+            .filter(|it| *it != "api_tls.client_ca")
+        {
             let detail = "backups do not carry this setting; set it again in the new configuration";
-            self.findings.add(kind, setting, detail);
+            self.findings.add(FindingKind::Changed, setting, detail);
         }
         if !profile.is_complete {
             let detail = "an earlier release recorded them, without `private_key_cache`, flags \

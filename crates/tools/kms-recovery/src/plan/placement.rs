@@ -14,6 +14,7 @@ use crate::{
     kit::Kit,
     profile::split_address,
     request::{LostRegion, RecoveryRequest},
+    restrictions::Restrictions,
     survey::Survey,
 };
 
@@ -125,7 +126,25 @@ impl Plan {
         if is_witness || request.rehearse {
             profile.remove_outputs();
         }
+        // A surviving disk shows what a backup of an earlier release does not.
+        if let Some(of_disk) = survey
+            .profiles
+            .get(region)
+            .filter(|_| profile.restrictions.is_none())
+        {
+            profile.restrictions.clone_from(&of_disk.restrictions);
+        }
+        let restrictions = Restrictions::recovered(&profile, request);
+        let has_api = !is_witness && !request.rehearse;
+        if has_api && restrictions.client_ca.is_none() && !request.client_names.is_empty() {
+            return Err(RecoveryError::NamesWithoutAuthority);
+        }
         Ok(RegionPlan {
+            unmet: match has_api {
+                true => restrictions.unmet(&profile, &request.waived),
+                false => Vec::new(),
+            },
+            restrictions,
             is_witness,
             nodes,
             backup_to: profile.backup("to").map(str::to_owned),

@@ -44,11 +44,7 @@ impl Plan {
         }
         lines.push(format!("They return at feature level {}.", self.level));
         lines.extend(self.keys_disabled.then(|| "Keys return disabled.".into()));
-        lines.push(
-            "Recovered Regions have new, unsealed root keys and empty audit logs. Their \
-            sessions end."
-                .into(),
-        );
+        lines.push("Recovered Regions have new root keys. Their sessions end.".into());
         lines.extend(self.warnings.iter().map(|it| format!("WARNING: {it}.")));
         Vec::from_iter(lines.iter().map(|it| escape_text(it))).join("\n")
     }
@@ -83,6 +79,20 @@ impl Plan {
             }
         }
         lines.extend(self.finding_lines(lost));
+        if !lost.is_witness {
+            lines.push(
+                match (lost.restrictions.is_sealed, &lost.profile.restrictions) {
+                    (true, _) => "Its root key is sealed.",
+                    (false, Some(_)) => "Its root key is unsealed.",
+                    (false, None) => {
+                        "Its root key is unsealed. No source says whether the old one was."
+                    }
+                }
+                .into(),
+            );
+            let needs_certificates = lost.restrictions.client_ca.is_some();
+            lines.extend(needs_certificates.then(|| "Its clients need a certificate.".into()));
+        }
         lines.extend(
             lost.backup_to
                 .iter()

@@ -1,6 +1,7 @@
 //! Decides for every setting of a node whether a recovery carries it or names it as changed.
 //!
-//! The patterns here list every field, so a new setting does not compile until it is decided.
+//! The patterns here list every field, so a new setting does not compile until it is decided. One
+//! that restricts access must be carried, or be a [`crate::restrictions::Restriction`].
 
 use kms_node::{
     NodeConfig,
@@ -55,6 +56,7 @@ pub(super) fn omitted(config: &NodeConfig) -> Vec<String> {
         // Carried: see `PORTABLE`.
         credentials: _,
         services: _,
+        no_backups: _,
         audit_archive: _,
         audit_keep_mib: _,
         audit_keep_days: _,
@@ -84,7 +86,10 @@ pub(super) fn omitted(config: &NodeConfig) -> Vec<String> {
         bootstrap: _,
         identity_home: _,
         invitation: _,
-        // Checked below.
+        // A recovered node lacks it, and is stricter for that.
+        allow_plaintext_api: _,
+        // Checked below. `listen`, `api_tls` and `root_key` have restrictions; the others only
+        // allow more.
         node,
         members,
         listen: Listen {
@@ -100,7 +105,6 @@ pub(super) fn omitted(config: &NodeConfig) -> Vec<String> {
                 issuer,
             },
         api_tls,
-        allow_plaintext_api: _,
         root_key,
         backup,
         backup_recipients,
@@ -123,7 +127,6 @@ pub(super) fn omitted(config: &NodeConfig) -> Vec<String> {
         }) => (client_ca.is_some(), *plain_http),
         None => (false, true),
     };
-    // Every plan says that the new root keys are unsealed.
     let has_tokens = |RootKeyConfig {
                           file: _,
                           passphrase_file: _,

@@ -51,7 +51,7 @@ impl UnfinishedRestore {
     }
 
     /// Creates a key file with `write` unless it exists. `write` must create it atomically.
-    pub(super) fn create_key_if_missing(
+    pub(crate) fn create_key_if_missing(
         &mut self,
         path: &Path,
         write: impl FnOnce() -> Result<(), RestoreError>,

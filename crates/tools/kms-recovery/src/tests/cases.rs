@@ -346,10 +346,7 @@ fn a_precaution_or_a_repeated_denial_is_named_and_not_carried() {
     fork.production[0].set_disabled(repeated, false);
     fork.production[0].set_disabled(repeated, true);
     for (kept, key) in [(&fork.production[0], fork.key), (&fork.lab[0], repeated)] {
-        let request = RecoveryRequest {
-            carry_denials: true,
-            ..choosing(kept, &fork.lab)
-        };
+        let request = choosing(kept, &fork.lab);
         let plan = fork.operator.plan(&request, fork.backups()).unwrap();
         assert_eq!(
             findings(&plan, kept.region(), "changed", "is disabled"),
@@ -379,10 +376,7 @@ fn a_cancelled_deletion_is_named_and_a_scheduled_one_only_disables() {
     assert!(question.contains("several histories") && !question.contains("removed"));
 
     fork.production[0].run(schedule(scheduled));
-    let request = RecoveryRequest {
-        carry_denials: true,
-        ..choosing(&fork.lab[0], &fork.lab)
-    };
+    let request = choosing(&fork.lab[0], &fork.lab);
     let plan = fork.operator.plan(&request, fork.backups()).unwrap();
     assert_eq!(
         findings(&plan, fork.lab[0].region(), "missing", "cancel"),
@@ -411,10 +405,7 @@ fn after_an_unrecorded_fork_an_access_key_that_one_side_never_had_is_not_deleted
     fork.lab[0].model.branch = 1;
     fork.production[0].toggle_access_key("AKIANEW");
     fork.lab[0].toggle_access_key("AKIAOLD");
-    let request = RecoveryRequest {
-        carry_denials: true,
-        ..choosing(&fork.production[0], &fork.lab)
-    };
+    let request = choosing(&fork.production[0], &fork.lab);
     let plan = fork.operator.plan(&request, fork.backups()).unwrap();
     assert_eq!(
         plan.carry.deleted_access_keys,
@@ -585,7 +576,7 @@ fn a_theft_crosses_without_its_acknowledgement_and_raises_the_level() {
     }));
     for (carry_denials, kind) in [(false, "works_again"), (true, "carried")] {
         let request = RecoveryRequest {
-            carry_denials,
+            drop_denials_of: Vec::from_iter((!carry_denials).then(|| fork.production[0].name())),
             ..choosing(&fork.lab[0], &fork.lab)
         };
         let plan = fork.operator.plan(&request, fork.backups()).unwrap();

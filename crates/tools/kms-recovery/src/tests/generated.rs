@@ -389,7 +389,16 @@ impl History<'_> {
                 .filter(|it| needs_names && !std::ptr::eq(*it, chosen));
             request.carry_from = others.flat_map(|it| &it.sites).map(Site::name).collect();
         }
-        let plan = self.plan(&request, found).unwrap();
+        // The flag changes nothing, so denials are left behind only by name.
+        let mut flags = RecoveryRequest {
+            carry_denials: false,
+            ..request.clone()
+        };
+        if !request.carry_denials {
+            let others = found.iter().filter(|it| !std::ptr::eq(*it, chosen));
+            flags.drop_denials_of = others.flat_map(|it| &it.sites).map(Site::name).collect();
+        }
+        let plan = self.plan(&flags, found).unwrap();
         let mut sites = execute(plan, &chosen.sites, is_old_release, &mut self.dice);
         for (at, site) in sites.iter_mut().enumerate() {
             let actual = site.observe();

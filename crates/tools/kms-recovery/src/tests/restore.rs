@@ -46,7 +46,7 @@ fn restore(
 }
 
 #[test]
-fn an_old_backup_undoes_a_deletion_and_can_carry_later_keys_and_denials() {
+fn an_old_backup_undoes_a_deletion_keeps_later_denials_and_can_carry_later_keys() {
     let dice = &mut dice(1);
     let mut sites = found(1, 7, dice);
     let [deleted, disabled] = [(); 2].map(|()| create_key(&mut sites, 0, SingleRegion, dice));
@@ -59,7 +59,6 @@ fn an_old_backup_undoes_a_deletion_and_can_carry_later_keys_and_denials() {
     for carries in [false, true] {
         let request = RecoveryRequest {
             carry_keys: carries,
-            carry_denials: carries,
             ..RecoveryRequest::default()
         };
         let (plan, site) = restore(&old, candidates(&sites), &request, dice);
@@ -80,7 +79,7 @@ fn an_old_backup_undoes_a_deletion_and_can_carry_later_keys_and_denials() {
                 found.keys[&disabled].is_disabled,
                 found.access_keys.is_empty()
             ],
-            [carries; 3]
+            [carries, true, true]
         );
     }
 }

@@ -515,6 +515,18 @@ impl AdminHandler for TestAdmin {
     ) -> Result<admin::FailoverFactsReply, AdminError> {
         Err(no_regions())
     }
+    async fn record_backup(
+        &self,
+        _: admin::RecordBackupRequest,
+    ) -> Result<admin::ChangeReply, AdminError> {
+        Err(no_regions())
+    }
+    async fn import_audit(
+        &self,
+        _: admin::ImportAuditRequest,
+    ) -> Result<admin::ImportAuditReply, AdminError> {
+        Err(no_regions())
+    }
     async fn access_model(
         &self,
         _: admin::AccessModelRequest,

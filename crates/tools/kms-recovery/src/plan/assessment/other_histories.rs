@@ -165,18 +165,21 @@ impl Assessment<'_> {
         let named = &self.request.carry_from;
         if !named.is_empty() {
             return self
-                .plan
-                .passed_over
-                .iter()
-                .filter(|it| named.iter().any(|name| it.has_name(name)))
-                .any(|it| {
-                    it.name == donor.name
-                        || it.region() != donor.region() && it.has_voter(donor) && doubt.is_none()
-                })
+                .is_named(named, donor, doubt.is_none())
                 .then_some(())
                 .ok_or("is not among --carry-from");
         }
         doubt.map_or(Ok(()), Err)
+    }
+
+    /// Returns `true` if a name is the history's, or that of a Region that ran with it.
+    fn is_named(&self, names: &[String], history: &Candidate, counts_peers: bool) -> bool {
+        let all = self.plan.passed_over.iter();
+        all.filter(|it| names.iter().any(|name| it.has_name(name)))
+            .any(|it| {
+                it.name == history.name
+                    || counts_peers && it.region() != history.region() && it.has_voter(history)
+            })
     }
 
     fn remedy(
@@ -209,33 +212,36 @@ impl Assessment<'_> {
             }
             Extra::Replica(_) => Remedy::Manual("replicate the key again"),
             _ if !difference.is_certain => Remedy::Manual("repeat that if you still want it"),
-            Extra::AccessKeyDeleted(_) if !self.plan.can_change_identities() => {
-                Remedy::Manual("check that the identity home has deleted it too")
+            Extra::AccessKeyDeleted(_) | Extra::AccessKeyInactive(_)
+                if !self.plan.can_change_identities() =>
+            {
+                Remedy::Manual("check that the identity home has done that too")
             }
             Extra::SecretRetired(..) if !self.plan.can_change_identities() => {
                 Remedy::Manual("check that the identity home has replaced it too")
             }
-            // The operator has declined these before, or has lifted them since.
+            Extra::Other { .. } => Remedy::Manual("repeat that after the recovery"),
             Extra::Stop(_)
             | Extra::Disabled(_)
+            | Extra::GrantRemoved(..)
             | Extra::AccessKeyDeleted(_)
+            | Extra::AccessKeyInactive(_)
             | Extra::SecretRetired(..)
             | Extra::Theft(_)
-            | Extra::Exposure(..)
-                if request.carry_from.is_empty() && ancestry::is_settled(merged, &from.data) =>
-            {
-                Remedy::Excluded {
-                    why: "was left behind before",
-                    flag: "--carry-denials",
+            | Extra::Exposure(..) => {
+                if self.is_named(&request.drop_denials_of, from, true) {
+                    Remedy::Manual("--drop-denials-of leaves that behind")
+                } else if request.carry_from.is_empty() && ancestry::is_settled(merged, &from.data)
+                {
+                    // The operator has declined these before, or has lifted them since.
+                    Remedy::Excluded {
+                        why: "was left behind before",
+                        flag: "",
+                    }
+                } else {
+                    with_flag(true, "")
                 }
             }
-            Extra::Stop(_)
-            | Extra::Disabled(_)
-            | Extra::AccessKeyDeleted(_)
-            | Extra::SecretRetired(..)
-            | Extra::Theft(_)
-            | Extra::Exposure(..) => with_flag(request.carry_denials, "--carry-denials"),
-            Extra::Other { .. } => Remedy::Manual("repeat that after the recovery"),
         })
     }
 
