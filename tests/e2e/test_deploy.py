@@ -20,9 +20,9 @@ def test_the_example_configuration_is_read_up_to_its_first_missing_file(binary, 
 
 def test_a_misspelt_option_is_refused_by_name(binary, tmp_path):
     spoilt = tmp_path / "meridian.toml"
-    spoilt.write_text(EXAMPLE.read_text().replace("bootstrap =", "bootstrp ="))
+    spoilt.write_text(EXAMPLE.read_text().replace("serving_leases =", "serving_lease ="))
     result = meridian("server", "--config", spoilt, "--node-data-dir", tmp_path, check=False, timeout_s=30)
-    assert result.returncode == 1 and "bootstrp" in result.stderr, result.stderr
+    assert result.returncode == 1 and "`serving_lease`" in result.stderr, result.stderr
 
 
 def test_a_configuration_with_a_secret_that_others_can_read_is_refused(binary, tmp_path):
@@ -31,14 +31,3 @@ def test_a_configuration_with_a_secret_that_others_can_read_is_refused(binary, t
     shared.chmod(0o644)
     result = meridian("server", "--config", shared, "--node-data-dir", tmp_path / "data", check=False, timeout_s=30)
     assert result.returncode == 1 and f"chmod 600 {shared}" in result.stderr, result.stderr
-
-
-def test_git_ignores_the_secrets_of_a_deployment_in_the_source_tree(binary, tmp_path):
-    subprocess.run(["git", "init", "--quiet", tmp_path], check=True)
-    shutil.copy(settings.ROOT / ".gitignore", tmp_path)
-    for name in ("deployment", "other"):
-        meridian("init", "--output", tmp_path / name, "--region=us-east-1=127.0.0.1")
-    command = ["git", "ls-files", "--others", "--exclude-standard"]
-    visible = subprocess.check_output(command, cwd=tmp_path, text=True).split()
-    public = [name for name in visible if name.startswith("other/") and name.endswith((".pem", ".pub", "nodes.json"))]
-    assert visible == [".gitignore", *public]

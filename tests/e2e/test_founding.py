@@ -1,13 +1,11 @@
 """A Region is founded once, on purpose, and two histories never serve as one Region."""
 
 import json
-import os
 import shutil
 import time
 
 import pytest
 
-from harness import settings
 from harness.cluster import meridian, wait_until
 from harness.machines import Machines
 
@@ -43,7 +41,7 @@ def data(machines, node):
 def as_old_configuration(machines, node=ONE):
     """Earlier releases wrote `bootstrap = true` for the first node."""
     path = machines.configuration(node)
-    path.write_text(path.read_text().replace("bootstrap = false", "bootstrap = true"))
+    path.write_text(f"bootstrap = true\n{path.read_text()}")
 
 
 def status(machines):
@@ -83,7 +81,7 @@ def keys(machines, node):
 
 def test_a_new_region_is_founded_by_the_operator_and_not_again_by_an_empty_disk(deploy):
     machines = deploy(us_east_1=1)
-    machines.ticket(ONE).unlink()
+    as_old_configuration(machines)
     start(machines)
     stays_unready(machines, ONE, "meridian region found")
     assert "is founded" in machines.operator("region", "found").stdout
@@ -103,66 +101,27 @@ def test_a_new_region_is_founded_by_the_operator_and_not_again_by_an_empty_disk(
     assert keys(machines, ONE) == {key}
 
 
-def test_nodes_from_init_found_their_region_by_themselves_once(deploy):
-    machines = deploy(us_east_1=3)
-    start(machines, ONE, TWO)
-    stays_unready(machines, ONE, "node 3 does not respond")
-    assert machines.ticket(ONE).exists()
-    start(machines, THREE)
-    wait_until(lambda: all(map(machines.is_ready, machines.hosts)), "all nodes are ready")
-    assert not any(machines.ticket(node).exists() for node in machines.hosts)
-    # A script that runs the command sees what it would see without a ticket.
-    assert machines.operator("region", "found").stdout == f"`{HOME}` is founded\n"
-    assert "nothing was changed" in machines.operator("region", "found").stdout
-
-    machines.kill(ONE, TWO, THREE)
-    for node in machines.hosts:
-        shutil.rmtree(data(machines, node))
-    start(machines)
-    stays_unready(machines, ONE, "mount its data volumes")
-
-
-def test_a_copied_ticket_does_not_override_the_evidence_of_an_earlier_history(deploy):
-    machines = deploy(eu_west_1=1, us_east_1=1)
-    copy = machines.ticket(ONE).read_text()
-    start(machines)
-    machines.wait_ready()
-    create_key(machines)
-    machines.kill(ONE)
-    shutil.rmtree(data(machines, ONE))
-    machines.ticket(ONE).write_text(copy)
-    start(machines, ONE)
-    stays_unready(machines, ONE, f"Region `{PEER}` knows an earlier history")
-    machines.kill(f"{PEER}-node-1", ONE)
-    start(machines, ONE)
-    stays_unready(machines, ONE, "mount its data volumes")
-
-
-def test_a_ticket_that_cannot_be_deleted_founds_nothing(deploy, tmp_path):
+def test_a_node_directory_that_is_provisioned_again_founds_nothing(deploy, tmp_path):
     machines = deploy(us_east_1=1)
-    program = tmp_path / "unprivileged"
-    # With its capabilities, root may delete from any directory.
-    unprivileged = "setpriv --bounding-set=-all --inh-caps=-all" if os.geteuid() == 0 else ""
-    program.write_text(f'#!/bin/sh\nexec {unprivileged} "{settings.BINARY}" "$@"\n')
-    program.chmod(0o700)
-    data(machines, ONE).mkdir(0o700)
-    (machines.output / ONE).chmod(0o500)
-    machines.start(ONE, program)
-    stays_unready(machines, ONE, "cannot be deleted")
-    machines.wait_ready()
-    assert keys(machines, ONE) == set()
-
-    # A node with a Region deletes its ticket as soon as it can.
-    machines.kill(ONE)
-    (machines.output / ONE).chmod(0o700)
+    image = shutil.copytree(machines.output / ONE, tmp_path / "image")
     start(machines)
     machines.wait_ready()
-    assert not machines.ticket(ONE).exists()
+    machines.kill(ONE)
+    shutil.rmtree(machines.output / ONE)
+    shutil.copytree(image, machines.output / ONE)
+    start(machines)
+    stays_unready(machines, ONE, "meridian region found")
+    wait_until(lambda: "meridian region found" in machines.log(ONE), "the log names the command")
+
+
+def refusal(machines):
+    refused = machines.operator("region", "found", "--in", HOME, check=False)
+    assert refused.returncode == 1 and not machines.is_ready(ONE), refused.stderr
+    return refused.stderr
 
 
 def test_a_majority_of_empty_nodes_founds_nothing(deploy):
     machines = deploy(us_east_1=3)
-    as_old_configuration(machines)
     start(machines)
     machines.wait_ready()
     create_key(machines)
@@ -181,7 +140,6 @@ def test_a_majority_of_empty_nodes_founds_nothing(deploy):
 
 def test_a_disk_of_an_earlier_history_does_not_join_a_new_one(deploy):
     machines = deploy(us_east_1=3)
-    as_old_configuration(machines)
     start(machines)
     machines.wait_ready()
     create_key(machines)
@@ -195,6 +153,7 @@ def test_a_disk_of_an_earlier_history_does_not_join_a_new_one(deploy):
         data(machines, node).rename(machines.output / f"{node}-volume")
 
     start(machines)
+    machines.operator("region", "found")
     machines.wait_ready()
     key = create_key(machines)
     machines.kill(THREE)
@@ -209,21 +168,17 @@ def test_a_disk_of_an_earlier_history_does_not_join_a_new_one(deploy):
 
 def test_a_peer_that_knows_the_region_blocks_a_second_founding(deploy):
     machines = deploy(eu_west_1=1, us_east_1=1)
-    as_old_configuration(machines)
     start(machines)
     machines.wait_ready()
     create_key(machines)
     machines.kill(ONE)
     shutil.rmtree(data(machines, ONE))
     start(machines, ONE)
-    stays_unready(machines, ONE, f"Region `{PEER}` knows an earlier history")
-    refused = machines.operator("region", "found", "--in", HOME, check=False)
-    assert refused.returncode == 1 and PEER in refused.stderr
+    assert f"Region `{PEER}` knows an earlier history" in refusal(machines)
 
 
 def test_backups_and_an_unreadable_backup_location_block_founding(deploy):
     machines = deploy(us_east_1=1)
-    as_old_configuration(machines)
     backups = machines.output / "backups"
     recipient = machines.output / "operator" / "backup.key.pub"
     machines.configure(ONE, f'[backup]\nto = "{backups}"\nrecipients = ["{recipient}"]')
@@ -236,7 +191,7 @@ def test_backups_and_an_unreadable_backup_location_block_founding(deploy):
     written = set(backups.glob("*.backup"))
     shutil.rmtree(data(machines, ONE))
     start(machines)
-    stays_unready(machines, ONE, "has an earlier history")
+    assert "has an earlier history" in refusal(machines)
     assert set(backups.glob("*.backup")) == written
 
     # Nothing listens on this port, so the bucket cannot be listed.
@@ -249,7 +204,7 @@ def test_backups_and_an_unreadable_backup_location_block_founding(deploy):
         patch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
         patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
         start(machines)
-    stays_unready(machines, ONE, "cannot be checked")
+    assert "cannot be checked" in refusal(machines)
 
 
 def test_a_second_restore_of_one_backup_does_not_serve_or_join(deploy):

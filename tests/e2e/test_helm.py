@@ -25,6 +25,8 @@ CHART = "deploy/helm/meridian"
 FLAGS = ["--namespace=kms", "--set=image.repository=meridian", "--values=-"]
 SERVICE = "meridian-api.kms.svc"
 PODS = {f"meridian-{index}.meridian.kms.svc": f"127.0.146.{index + 1}" for index in range(3)}
+# Without a cluster that serves MutatingAdmissionPolicy.
+SHARED = {"isolateSecrets": False}
 EVERYTHING = {
     "serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
     "nodeServices": {"enabled": True, "annotations": {"a": "b"}},
@@ -50,7 +52,7 @@ def helm(tmp_path):
 
 
 def rendered(helm, kind, values):
-    return [one for one in yaml.safe_load_all(helm("template", values=values)) if one["kind"] == kind]
+    return [one for one in yaml.safe_load_all(helm("template", values=SHARED | values)) if one["kind"] == kind]
 
 
 def test_a_postponement_of_the_level_reaches_the_nodes_in_a_form_that_the_previous_release_ignores(helm):
@@ -77,9 +79,9 @@ def test_a_real_api_server_accepts_the_chart_under_the_restricted_pod_security_s
             },
         }
         server.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
-        notes = helm("install", f"--kubeconfig={server.kubeconfig}")
+        notes = helm("install", f"--kubeconfig={server.kubeconfig}", values=SHARED)
         assert all(name in notes for name in [*PODS, SERVICE])
-        helm("upgrade", f"--kubeconfig={server.kubeconfig}", values=EVERYTHING)
+        helm("upgrade", f"--kubeconfig={server.kubeconfig}", values=EVERYTHING | SHARED)
 
         def spec(group, kind):
             return server.call("GET", f"/apis/{group}/v1/namespaces/kms/{kind}/meridian")["spec"]
@@ -109,7 +111,7 @@ def test_an_empty_list_of_peers_closes_a_port_and_a_misspelled_value_is_rejected
 
 def test_isolating_secrets_is_refused_where_the_cluster_cannot_do_it(helm):
     with pytest.raises(AssertionError, match="does not serve MutatingAdmissionPolicy"):
-        helm("template", values={"isolateSecrets": True})
+        helm("template")
 
 
 @pytest.fixture
@@ -153,7 +155,7 @@ def assert_has_only_its_own_secret(pod, index):
 
 
 def test_each_pod_of_a_new_release_gets_only_its_own_secret(helm, control_plane):
-    values = EVERYTHING | {"isolateSecrets": True, "serviceMonitor": {}}
+    values = EVERYTHING | {"serviceMonitor": {}}
     helm("install", f"--kubeconfig={control_plane.kubeconfig}", values=values)
     for index in range(3):
         assert_has_only_its_own_secret(wait_for_pod(control_plane, index), index)

@@ -75,7 +75,7 @@ def test_what_an_operator_must_keep_is_on_no_node(binary, tmp_path):
         texts = [path.read_text() for path in folder.iterdir() if path.is_file()]
         assert not any(secret in text for text in texts for secret in secrets)
         assert all(path.stat().st_mode & 0o077 == 0 for path in folder.iterdir())
-    again = meridian("init", "--output", machines.output, "--region", f"{HOME}=127.0.77.1", check=False)
+    again = meridian("init", "--output", machines.output, "--region", f"{HOME}=127.0.77.1", "--no-backups", check=False)
     assert again.returncode != 0, "nothing is written over"
 
 

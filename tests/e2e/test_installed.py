@@ -23,7 +23,7 @@ from manual import pages
 pytestmark = pytest.mark.full
 
 NODE = "us-east-1-node-1"
-INIT = "meridian init --output . --region us-east-1=127.0.0.1"
+INIT = "meridian init --output . --region us-east-1=127.0.0.1 --no-backups"
 IS_READY = "curl -f http://127.0.0.1:8102/ready"
 PLAINTEXT = base64.b64encode(b"kept").decode()
 ENABLE, MOVE_DATA, DOCKER_RUN = (block.text for block in pages.blocks("docs/operate/server.md#Run as a service"))

@@ -35,6 +35,11 @@ RUN_ELSEWHERE = [
     ("docs/operate/deploy.md#Replace a lost disk", 2, FIRST_DEPLOYMENT),
     ("docs/operate/deploy.md#Recover after losing all disks", 5, FIRST_DEPLOYMENT),
     (
+        "docs/access/audit-storage.md#:meridian audit import /backups --kit recovery.kit --in us-east-1\n",
+        1,
+        "test_audit_backups.py::test_a_restored_region_imports_its_records_and_a_damaged_segment_costs_only_its_own",
+    ),
+    (
         "docs/integrate/storage.md#LUKS volumes",
         4,
         "test_storage_recipes.py::test_a_luks_volume_is_copied_under_another_accounts_key",

@@ -87,7 +87,7 @@ def test_the_audit_log_is_queried_verified_and_proven(shell):
     assert shell.json('cat "$EVENT_ID.json"')["eventName"] == "ScheduleKeyDeletion"
 
 
-@runs("docs/access/audit-storage.md", blocks=1)
+@runs("docs/access/audit-storage.md#Audit storage and retention", blocks=1)
 def test_standard_tools_read_rotated_audit_files(shell):
     debian.program("jq", "jq")
     debian.program("zstdcat", "zstd")

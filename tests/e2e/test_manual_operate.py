@@ -21,6 +21,7 @@ ROOT_KEYS = "docs/operate/root-keys.md"
 
 @runs("docs/operate/deploy.md#Deploy two Regions and a witness", "docs/operate/monitoring.md", blocks=2)
 def test_two_regions_and_a_witness_become_healthy(shell):
+    (shell.root / "var/backups/meridian").mkdir(parents=True)
     shell.paste_through("meridian init")
     site = Deployment(shell).found()
     key = site.create_key(US, EU)
@@ -378,7 +379,8 @@ def test_the_chart_is_installed_and_a_secret_is_replaced(shell):
         (shell.home / "bin" / name).symlink_to(conda.program(name, package))
     (shell.cwd / "deploy").symlink_to(settings.ROOT / "deploy")
     server = ApiServer(shell.home / "server", "1.34")
-    with server.running():
+    policies = "--feature-gates=MutatingAdmissionPolicy=true", "--runtime-config=admissionregistration.k8s.io/v1beta1"
+    with server.running(*policies):
         shell.export(KUBECONFIG=server.kubeconfig)
         shell.paste_through("helm install")
         assert shell.json("kubectl -n kms get statefulset meridian -o json")["spec"]["replicas"] == 3

@@ -22,11 +22,9 @@ REGION = "us-east-1"
 ONE, TWO = f"{REGION}-node-1", f"{REGION}-node-2"
 LOCAL = '\n[local]\nwell_known_secret = "test"\n'
 OUTCOMES = {
-    "founded by the ticket",
     "founded by the operator",
     "reopened",
-    "waits with an expired ticket",
-    "waits after a founding",
+    "waits",
     "production data is refused",
     "test data is refused",
 }
@@ -65,7 +63,7 @@ class Life:
         self.machines, self.dice = machines, dice
         self.data = machines.output / ONE / "data"
         self.kms = machines.kms(ONE, attempts=5)
-        self.ticket, self.disk = "valid", None
+        self.disk = None
         self.mode = dice.choice(["production", "test"])
 
     def nothing(self):
@@ -77,12 +75,6 @@ class Life:
     def lose_disk(self):
         shutil.rmtree(self.data, ignore_errors=True)
         self.disk = None
-
-    def wait_an_hour(self):
-        if self.ticket == "valid":
-            self.ticket, path = "expired", self.machines.ticket(ONE)
-            issued_at = datetime.datetime.now(datetime.UTC) - datetime.timedelta(hours=1)
-            path.write_text(json.dumps(json.loads(path.read_text()) | {"issued_at": f"{issued_at:%FT%TZ}"}))
 
     def observe(self):
         if self.machines.running[ONE].poll() is not None:
@@ -100,13 +92,13 @@ class Life:
         if self.disk and self.disk.mode != self.mode:
             assert seen == "exits" and f"in {self.disk.mode} mode" in self.machines.log(ONE)
             yield f"{self.disk.mode} data is refused"
-        elif self.disk or self.ticket == "valid":
+        elif self.disk:
             assert seen == "serves", self.machines.log(ONE)
-            yield "reopened" if self.disk else "founded by the ticket"
+            yield "reopened"
             self.use()
         else:
             assert seen == "waits"
-            yield "waits with an expired ticket" if self.ticket == "expired" else "waits after a founding"
+            yield "waits"
             if self.dice.random() < 0.5:
                 self.machines.operator("region", "found")
                 yield "founded by the operator"
@@ -114,8 +106,6 @@ class Life:
         self.machines.kill(ONE)
 
     def use(self):
-        self.ticket = "used"
-        assert not self.machines.ticket(ONE).exists()
         if not self.disk:
             key = self.kms.create_key()["KeyMetadata"]["KeyId"]
             self.disk = Disk(self.mode, self.kms.encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"])
@@ -131,7 +121,7 @@ def test_a_node_founds_once_and_keeps_its_mode(binary, tmp_path):
         life = Life(Machines(tmp_path / str(number), f"--region={REGION}=127.0.150.1"), dice)
         assert not life.data.exists()
         try:
-            for event in dice.choices([life.nothing, life.switch_mode, life.lose_disk, life.wait_an_hour], k=4):
+            for event in dice.choices([life.nothing, life.switch_mode, life.lose_disk], k=4):
                 print(f"life {number}: {event.__name__}")
                 event()
                 outcomes.update(life.run())

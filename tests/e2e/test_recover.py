@@ -259,7 +259,7 @@ def test_a_recovery_warns_until_the_region_can_back_up(tmp_path):
         check = [*site.recover_command(), "--output", site.operator.parent]
         done = site.run(*check)
         assert f"WARNING: {EAST} cannot back up" in done.stderr and str(configured) in done.stderr
-        assert "unsealed keys. Keep any that a node runs from" in done.stdout
+        assert "secret keys. Keep any that a node runs from" in done.stdout
         configured.mkdir()
         site.wait_for_backups()
         assert site.json(*check)["warnings"] == []
@@ -276,7 +276,7 @@ def test_restore_uses_a_sealed_root_key_and_looks_at_other_backups(tmp_path):
         site.wait_for_backups()
         site.kill(EAST, WEST)
         restore = ["restore", old, "--key", site.authority / "backup.key", "--config"]
-        said = site.run("init", "--output", tmp_path / "again", "--region", site.placed(EAST)).stdout
+        said = site.run("init", "--output", tmp_path / "again", "--region", site.placed(EAST), "--no-backups").stdout
         assert "recovery.kit" in said and "root.key" not in said
         assert "meridian recover" in site.fails(*restore, tmp_path / "again" / node.directory.name / "meridian.toml")
 

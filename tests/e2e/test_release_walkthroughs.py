@@ -1,4 +1,4 @@
-"""The deployment walkthroughs of the last release's manual work unchanged with the current binary."""
+"""The deployment walkthroughs of the last release's manual work with the changelog's upgrade steps."""
 
 import contextlib
 import shutil
@@ -45,17 +45,6 @@ def test_two_regions_and_a_witness_are_deployed_on_seven_machines(shell):
     # The block founds one Region. The manual's prose gives this command for all three.
     shell.pending.append("meridian region found")
     shell.paste_rest()
-    deployment.use_operator_credentials()
-    deployment.assert_works()
-
-
-@pytest.mark.parametrize("count", [1, 3])
-def test_a_script_that_only_runs_init_and_starts_the_nodes_sees_them_become_ready(shell, count):
-    deployment = WalkthroughDeployment(shell, ONE_REGION[:count])
-    hosts = ",".join(node.host for node in deployment.nodes)
-    shell.run(f"meridian init --output ./deployment --region us-east-1={hosts}")
-    for node in deployment.nodes:
-        deployment.jobs[node] = shell.start(f"meridian server --config deployment/{node.name}/meridian.toml")
     deployment.use_operator_credentials()
     deployment.assert_works()
 

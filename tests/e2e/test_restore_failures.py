@@ -76,7 +76,6 @@ def test_a_node_refuses_the_directory_of_a_restore_that_failed(site, folder, tmp
     site.renew_identity(folder, "--key", site.key)
     meridian("backup", "key", tmp_path / "wrong.key")
     assert site.restore(folder, "--key", tmp_path / "wrong.key", "--confirm", REGION, check=False).returncode == 1
-    assert not tomllib.loads(site.configuration(1).read_text())["bootstrap"]
     assert_server_refuses(site)
 
 
@@ -149,7 +148,6 @@ def test_a_restore_that_is_killed_anywhere_is_finished_by_repeating_it(lost, sit
     unused = re.sub(r"(?m)^data_dir = .*", f'data_dir = "{tmp_path}/unused"', configuration)
     probe.write_text(unused.replace(old, str(uuid.uuid4())))
 
-    founding = set()
     for point in kill_points.some():
         reset(lost)
         for path in files[1:]:
@@ -172,11 +170,9 @@ def test_a_restore_that_is_killed_anywhere_is_finished_by_repeating_it(lost, sit
         written = [tomllib.loads(path.read_text()) for path in files]
         incarnation = json.loads((site.data / "node.json").read_text())["incarnation"]
         assert {it["incarnation"] for it in written} == {incarnation} != {old}, point
-        founding.update(it["bootstrap"] for it in written)
         read = meridian("restore", "--from-disk", site.data, "--config", probe, check=False)
         assert ": 1 keys" in read.stdout, f"{point}: {read.stderr}"
 
-    assert founding == {False}
     site.start(1)
     site.wait_ready(1)
     assert site.keys() == {created}

@@ -221,5 +221,6 @@ def test_init_configures_backups_in_data_regions_only(deploy):
     ],
 )
 def test_init_writes_nothing_for_wrong_options(binary, tmp_path, flags, advice):
+    flags += "" if "--backup" in flags else " --no-backups"
     assert advice in fails("init", "--output", tmp_path, "--region=us-east-1=127.0.145.9", *flags.split())
     assert not list(tmp_path.iterdir())

@@ -107,7 +107,10 @@ class Site:
             f"--region={OTHER_REGION}={self.name_of(self.remote)}",
             f"--witness={WITNESS}={self.name_of(self.witness)}",
             "--api-name=127.0.0.1",
+            "--no-backups",
         )
+        for path in (folder / "deployment").glob("*/meridian.toml"):
+            path.write_text(f'trusted_proxies = ["10.0.0.0/8"]\n{path.read_text()}')
         self.tls = ssl.create_default_context(cafile=self.operator_folder / "api-ca.pem")
         file = configparser.ConfigParser()
         file.read(self.operator_folder / "credentials")

@@ -13,7 +13,7 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from harness import settings, settled
+from harness import releases, settings, settled
 from harness.cluster import meridian, wait_until
 
 
@@ -22,16 +22,14 @@ class Machines:
 
     def __init__(self, output: pathlib.Path, *sites: str):
         self.output = output
-        made = json.loads(meridian("init", "--output", output, *sites, "--json").stdout)
+        backups = [] if any(str(word).startswith("--backup-to") for word in sites) else ["--no-backups"]
+        made = json.loads(meridian("init", "--output", output, *sites, *backups, "--json").stdout)
         self.hosts = {node["folder"]: node["host"] for node in made["nodes"]}
         self.unfounded = {node.split("-node-")[0] for node in self.hosts}
         self.running: dict[str, subprocess.Popen] = {}
 
     def configuration(self, node: str) -> pathlib.Path:
         return self.output / node / "meridian.toml"
-
-    def ticket(self, node: str) -> pathlib.Path:
-        return self.output / node / "founding-ticket"
 
     def configure(self, node: str, text: str):
         """Adds tables to its configuration."""
@@ -45,6 +43,7 @@ class Machines:
         return (self.output / f"{node}.log").read_text()
 
     def start(self, node: str, binary: pathlib.Path = settings.BINARY):
+        releases.adapt_configuration(self.configuration(node), binary)
         with (self.output / f"{node}.log").open("ab") as log:
             command = [binary, "server", "--config", self.configuration(node)]
             self.running[node] = subprocess.Popen(command, stderr=log, stdin=subprocess.DEVNULL, cwd="/")
@@ -73,9 +72,7 @@ class Machines:
             nodes = [node for node in self.hosts if node.startswith(f"{region}-node-")]
             if all(node in self.running for node in nodes):
                 self.unfounded.remove(region)
-                # `init` of an earlier release leaves the founding to the first node.
-                if not tomllib.loads(self.configuration(nodes[0]).read_text()).get("bootstrap"):
-                    self.operator("region", "found", "--in", region)
+                self.operator("region", "found", "--in", region)
 
     def wait_ready(self, *nodes: str, timeout_s: float = 60):
         self.found()

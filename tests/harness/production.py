@@ -114,10 +114,13 @@ class Production:
         self.operator, self.authority = self.output / "operator", self.output / "authority"
         self.kit = self.authority / "recovery.kit"
         sites = ["--backup-to", self.backups] if scheduled_backups else []
+        if not scheduled_backups and binary == settings.BINARY and "--backup-to" not in flags:
+            sites = ["--no-backups"]
         for region, size in (sizes or {EAST: 1, WEST: 1, WITNESS: 1}).items():
             sites += ["--witness" if region == WITNESS else "--region", self.placed(region, size)]
         made = self.json("init", "--output", self.output, *sites, *flags)
         self.nodes = [Node(self.output / node["folder"]) for node in made["nodes"]]
+        self.has_tickets = any(self.output.glob("*/founding-ticket"))
         self.started: list[Node] = []
         # Clients keep what `init` gave them, whatever happens to the deployment.
         self.bundle = shutil.copy(self.operator / "api-ca.pem", root)
@@ -129,8 +132,8 @@ class Production:
     def __enter__(self) -> Self:
         try:
             self.start(*self.nodes, wait=False)
-            # 01c2dc39 founds no Region unasked.
-            for region in [] if self.kit.exists() else self.regions():
+            # The `init` of some earlier releases leaves a ticket, with which nodes found their Region.
+            for region in [] if self.has_tickets else self.regions():
                 wait_until(lambda region=region: region in self.run("region", "status", check=False).stdout, region)
                 self.run("region", "found", "--in", region)
             self.wait_ready(*self.nodes)
@@ -201,6 +204,7 @@ class Production:
         for node in nodes:
             with (self.root / f"{node.region}-{node.host}.log").open("ab") as log:
                 binary = self.binaries.get(node.region, self.binary)
+                releases.adapt_configuration(node.config, binary)
                 command: list[Any] = [binary, "server", "--stop-on-stdin-eof", "--config", node.config, *flags]
                 node.process = subprocess.Popen(command, stderr=log, stdin=subprocess.PIPE, env=environment)
             self.started.append(node)

@@ -68,3 +68,9 @@ def _build(release: str, path: pathlib.Path) -> None:
         partial = path.with_suffix(".partial")
         shutil.copy(pathlib.Path(tree, "target", "debug", "meridian"), partial)
         partial.rename(path)
+
+
+def adapt_configuration(path: pathlib.Path, program: pathlib.Path) -> None:
+    """Removes the line from this build's `init` that an earlier release would refuse."""
+    if pathlib.Path(program).parent.name in COMMITS and (text := path.read_text()).count("no_backups = true\n"):
+        path.write_text(text.replace("no_backups = true\n", ""))

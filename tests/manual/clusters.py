@@ -99,7 +99,7 @@ class Deployment(Kms):
 
     @classmethod
     def generate(cls, shell: Shell, node_counts: dict[str, int]) -> "Deployment":
-        command = "meridian init --output deployment"
+        command = "meridian init --output deployment --no-backups"
         for region, count in node_counts.items():
             hosts = ",".join(host(region, node) for node in range(1, count + 1))
             command += f" --{'witness' if region == WITNESS else 'region'} {region}={hosts}"

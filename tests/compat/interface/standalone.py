@@ -45,7 +45,8 @@ def observe_offline(program: Program) -> snapshot.Surface:
     recorder.run("local status", case="no cluster", fails=True)
     recorder.run("server", "--config", "missing.toml", case="no configuration", fails=True, as_json=False)
 
-    recorder.run("init", "--region", "us-east-1=127.0.0.1", "--witness", "eu-central-1=127.0.0.2", "--output", "new")
+    sites = ["--region", "us-east-1=127.0.0.1", "--witness", "eu-central-1=127.0.0.2"]
+    recorder.run("init", *sites, "--backup-to", "/var/backups/meridian", "--output", "new")
     recorder.run("cert authority", "--output", "pki")
     signed = ("--ca-dir", "pki", "--output", "certificates")
     recorder.run("cert node", "us-east-1", 1, *signed)

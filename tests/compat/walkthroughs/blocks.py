@@ -33,7 +33,8 @@ def text(walkthrough: str) -> str:
         blocks = [block.text for block in _shell_blocks(page) if block.section == section]
         assert blocks, f"{releases.LATEST} has no shell block in {location}"
         found += blocks
-    return "\n".join(found)
+    # The upgrade step in the changelog.
+    return "\n".join(found).replace("meridian init ", "meridian init --no-backups ")
 
 
 def deployment_sections() -> set[str]:

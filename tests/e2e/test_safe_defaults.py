@@ -1,0 +1,166 @@
+"""A user who passes no safety option leaks no secret, and recovers a Region no less strict than it was."""
+
+import pathlib
+import shutil
+import socket
+import ssl
+import struct
+import subprocess
+import time
+import tomllib
+
+import pytest
+from botocore.auth import SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+
+from harness.cluster import Cluster, meridian, wait_until
+from harness.production import EAST, Production, outcome
+
+ONE_NODE = f"--region={EAST}=127.0.0.1"
+
+
+def test_git_stages_no_secret_that_a_command_wrote(binary, tmp_path):
+    def git(*words):
+        return subprocess.check_output(["git", *words], cwd=tmp_path, text=True).split()
+
+    meridian("init", "--output", tmp_path / "deployment", ONE_NODE, "--no-backups", "--new-shares", "2/3")
+    git("init", "--quiet")
+    meridian("init", "--output", tmp_path, ONE_NODE, "--no-backups")
+    meridian("backup", "key", tmp_path / "second.key")
+    meridian("cert", "operator", "--ca-dir", tmp_path / "authority", "--output", tmp_path)
+    meridian("region", "prepare", "eu-west-1", "--output", tmp_path / "joining")
+    meridian("kit", "create", "--from", tmp_path, "--output", tmp_path / "second.kit")
+    cluster = Cluster(tmp_path / "cluster", (EAST,), nodes=1)
+    try:
+        cluster.up()
+    finally:
+        cluster.down()
+    git("add", "-A")
+    assert git("ls-files") == [".gitignore", "operator.pem", "second.key.pub"]
+
+
+def test_a_sealed_kit_has_no_unsealed_keys_beside_it(binary, tmp_path):
+    (passphrase := tmp_path / "passphrase").touch(0o600)
+    passphrase.write_text("correct horse battery staple\n")
+    meridian("init", "--output", tmp_path / "new", ONE_NODE, "--no-backups", "--new-passphrase-file", passphrase)
+    authority = tmp_path / "new" / "authority"
+    assert {path.name for path in authority.iterdir()} == {".gitignore", "recovery.kit"}
+    refused = meridian("cert", "operator", "--ca-dir", authority, "--output", tmp_path / "ann", check=False)
+    assert refused.returncode and "kit unpack" in refused.stderr
+
+
+def test_init_needs_a_decision_about_backups(binary, tmp_path):
+    refused = meridian("init", "--output", tmp_path / "new", ONE_NODE, check=False)
+    assert refused.returncode == 2 and "--backup-to" in refused.stderr and "--no-backups" in refused.stderr
+    assert not (tmp_path / "new").exists()
+    meridian("init", "--output", tmp_path / "new", ONE_NODE, "--no-backups")
+    assert tomllib.loads((tmp_path / "new" / f"{EAST}-node-1" / "meridian.toml").read_text())["no_backups"]
+
+
+@pytest.mark.full
+def test_a_key_without_a_backup_is_an_alarm_after_five_minutes_until_a_manual_backup(binary, tmp_path):
+    site = Production(tmp_path, {EAST: 1}, scheduled_backups=False)
+    [node] = site.nodes
+    node.config.write_text(node.config.read_text().replace("no_backups = true\n", ""))
+    with site:
+        site.create_key(EAST)
+        created = time.monotonic()
+        wait_until(lambda: "no backup has" in site.alarms(), "the alarm", timeout_s=330, every_s=5)
+        assert time.monotonic() - created > 290 and node.is_ready()
+        assert site.run("status", check=False).returncode == 1
+        site.back_up()
+        site.restart(node)
+        wait_until(lambda: site.run("status", check=False).returncode == 0, "the backup counts after a restart")
+
+
+def test_a_node_without_tls_refuses_other_addresses_than_loopback_and_names_the_line(binary, tmp_path):
+    site = Production(tmp_path, {EAST: 1})
+    [node] = site.nodes
+    tables = node.config.read_text().split("\n\n")
+    node.config.write_text("\n\n".join(table for table in tables if not table.startswith("[api_tls]")))
+    said = site.fails("server", "--config", node.config, "--listen-api", "0.0.0.0:0")
+    assert "`allow_plaintext_api = true`" in said
+
+
+def request_through_proxy(site, source, claimed):
+    """Passes TLS through as a balancer at `source` would, and returns the status line."""
+    host = site.nodes[0].host
+    headers = {"X-Amz-Target": "TrentService.ListKeys", "Content-Type": "application/x-amz-json-1.1", "Host": host}
+    request = AWSRequest("POST", f"https://{host}/", headers, b"{}")
+    SigV4Auth(Credentials(*site.root_key), "kms", EAST).add_auth(request)
+    lines = "".join(f"{name}: {value}\r\n" for name, value in request.headers.items())
+    addresses = socket.inet_aton(claimed) + socket.inet_aton(host) + struct.pack(">HH", 1, 443)
+    with socket.create_connection((host, 8101), 10, (source, 0)) as plain:
+        plain.sendall(b"\r\n\r\n\0\r\nQUIT\n\x21\x11" + struct.pack(">H", len(addresses)) + addresses)
+        with ssl.create_default_context(cafile=site.bundle).wrap_socket(plain, server_hostname=host) as tls:
+            tls.sendall(f"POST / HTTP/1.1\r\n{lines}Content-Length: 2\r\n\r\n{{}}".encode())
+            return tls.recv(12)
+
+
+def test_only_a_trusted_balancer_reports_the_clients_address_with_the_proxy_protocol(binary, tmp_path):
+    site = Production(tmp_path, {EAST: 1})
+    [node] = site.nodes
+    node.config.write_text(f'trusted_proxies = ["127.0.0.2"]\n{node.config.read_text()}')
+    with site:
+        assert request_through_proxy(site, "127.0.0.2", "203.0.113.7") == b"HTTP/1.1 200"
+        with pytest.raises(OSError):
+            request_through_proxy(site, "127.0.0.3", "203.0.113.8")
+        log = (node.directory / "data" / "audit" / "audit-1.jsonl").read_text()
+        assert '"sourceIPAddress":"203.0.113.7"' in log and "203.0.113.8" not in log
+
+
+def lose(site):
+    site.kill(EAST)
+    shutil.rmtree(site.nodes[0].directory / "data")
+
+
+def test_a_recovered_region_keeps_its_client_authority_and_needs_a_new_seal(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        [node] = site.nodes
+        site.create_key(EAST)
+        shutil.copy(site.operator / "ca.pem", node.directory / "clients.pem")
+        restricted = '[api_tls]\nclient_ca = "clients.pem"\nclient_names = ["app.example.com"]\n'
+        node.config.write_text(node.config.read_text().replace("[api_tls]\n", restricted))
+        site.restart(node)
+        # Both change while the node runs.
+        site.run("root-key", "seal", "--file", node.directory / "root.key", "--new-passphrase-file", site.passphrase)
+        shutil.copy(site.operator / "api-ca.pem", node.directory / "clients.pem")
+        site.back_up()
+        lose(site)
+
+        assert site.json(*site.recover_command(flags=["--rehearse"]))["status"] == "verified"
+        output = site.path("refused")
+        command = [*site.recover_command(EAST), "--output", output]
+        said = site.fails(*command, "--confirm", site.json(*command, check=False)["plan"]["id"])
+        assert "--unsealed" in said and "--client-ca" not in said and not output.exists()
+
+        site.recover(EAST, flags=["--new-passphrase-file", site.passphrase])
+        [new] = site.nodes
+        assert "sealed" in (new.directory / "root.key").read_text().splitlines()[0]
+        tls = tomllib.loads(new.config.read_text())["api_tls"]
+        assert tls["client_names"] == ["app.example.com"]
+        assert (new.directory / tls["client_ca"]).read_text() == (node.directory / "clients.pem").read_text()
+        site.clients.clear()
+        assert outcome(site.kms(EAST).list_keys) != "ok"
+
+
+def test_a_restore_of_a_sealed_region_needs_a_seal_or_accepts_its_loss(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
+        [node] = site.nodes
+        root_key = node.directory / "root.key"
+        key = site.create_key(EAST)
+        site.run("root-key", "seal", "--file", root_key, "--new-passphrase-file", site.passphrase)
+        site.back_up()
+        lose(site)
+        root_key.unlink()
+        restore = ["restore", site.backups, "--key", site.authority / "backup.key", "--confirm", EAST]
+        restore += ["--config", node.config, "--others", node.config]
+        assert "--unsealed" in site.fails(*restore) and not root_key.exists()
+
+        shares = sorted(pathlib.Path(site.json(*restore, "--new-shares", "2/3")["shares"]).glob("*.share"))
+        site.start(node, wait=False)
+        unlock = ["root-key", "unlock", "--share", shares[0], "--share", shares[2]]
+        wait_until(lambda: site.run(*unlock, check=False).returncode == 0, "two shares unlock the node")
+        site.wait_ready(node)
+        assert site.encrypt(EAST, key)
