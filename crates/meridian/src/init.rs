@@ -359,6 +359,7 @@ fn configuration(
         backup_recipients: Vec::new(),
         data_dir: args.node_data_dir.clone(),
         bootstrap: false,
+        serving_leases: false,
         usage_interval_s: None,
         signing_key: "signing.key".into(),
         invitation: None,

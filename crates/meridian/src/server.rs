@@ -133,8 +133,8 @@ pub struct ServerArgs {
     /// How many full backups to retain; overrides the file.
     #[arg(long, value_name = "N", env = "MERIDIAN_BACKUP_KEEP")]
     pub backup_keep: Option<NonZeroU32>,
-    /// Use leases, so that requests within 20 ms of each other skip the quorum round trip. Set it
-    /// to `false` on a virtual machine that may be paused, saved or migrated; overrides the file.
+    /// Use leases, so that requests within 20 ms of each other skip the quorum round trip. Only
+    /// for a machine that is never paused, saved or migrated; overrides the file.
     #[arg(long, value_name = "BOOL", env = "MERIDIAN_SERVING_LEASES")]
     pub serving_leases: Option<bool>,
     /// Keep the Region from raising its feature level by itself until this date has ended in UTC,
@@ -506,10 +506,10 @@ mod tests {
     }
 
     #[test]
-    fn leases_are_on_until_a_flag_turns_them_off() {
+    fn leases_are_off_until_a_flag_turns_them_on() {
         let leases = |flags: &[&str]| overridden(flags).map(|config| config.serving_leases);
-        assert_eq!(leases(&[]), Ok(true));
-        assert_eq!(leases(&["--serving-leases=false"]), Ok(false));
+        assert_eq!(leases(&[]), Ok(false));
+        assert_eq!(leases(&["--serving-leases=true"]), Ok(true));
         assert!(leases(&["--serving-leases=perhaps"]).is_err());
     }
 

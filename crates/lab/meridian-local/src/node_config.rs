@@ -107,6 +107,8 @@ fn file(
         // Exactly one node may create the Region; it counts only while its log is empty.
         bootstrap: node.id == 1,
         // GetKeyLastUsage is to show what a test has just done.
+        // All nodes are on one machine, so none can be paused while the others run.
+        serving_leases: true,
         usage_interval_s: Some(1),
         signing_key: dir.signing_key(&region.name),
         invitation: is_invited.then(|| dir.invitation(&region.name)),

@@ -175,9 +175,9 @@ pub struct NodeConfig {
     /// The maximum delay before GetKeyLastUsage shows a use of a key, in seconds.
     #[serde(default = "default_usage_interval")]
     pub usage_interval_s: u64,
-    /// Set to false if the machine can be paused together with its clocks, as some hypervisors do.
-    /// A quorum then confirms every request (docs/adr/0004-reads.md).
-    #[serde(default = "default_serving_leases")]
+    /// Saves most requests a round trip to a quorum. It accepts that a virtual machine which is
+    /// paused or migrated can miss a revocation for 20 ms (docs/adr/0004-reads.md).
+    #[serde(default)]
     pub serving_leases: bool,
     /// Keeps the Region from raising its feature level by itself until this date has ended in UTC,
     /// so that its nodes can still go back to the previous release.
@@ -203,10 +203,6 @@ fn default_audit_compress() -> bool {
 }
 
 fn default_private_key_cache() -> bool {
-    true
-}
-
-fn default_serving_leases() -> bool {
     true
 }
 

@@ -26,6 +26,8 @@ pub struct NodeFile {
     pub data_dir: PathBuf,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub bootstrap: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub serving_leases: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage_interval_s: Option<u64>,
     pub signing_key: PathBuf,

@@ -205,6 +205,7 @@ impl NodeWriter<'_> {
             backup_recipients: vec![self.kit.recipient()?.id().to_string()],
             data_dir: "data".into(),
             bootstrap: false,
+            serving_leases: false,
             usage_interval_s: None,
             signing_key: "signing.key".into(),
             invitation: None,
