@@ -85,6 +85,7 @@ def test_a_leader_that_cannot_reach_other_regions_hands_over_and_stays_ready(sit
 def test_an_unready_node_closes_connections_and_haproxy_moves_its_clients(site, tmp_path):
     page = (settings.ROOT / "docs" / "operate" / "host-faults.md").read_text()
     example = re.search(r"```haproxy\n(.*?)```", page, re.DOTALL)[1]
+    example = example.replace("mode tcp\n", f"mode tcp\n    source {site.network.balancer}\n")
     (tmp_path / "haproxy.cfg").write_text(example.replace("/etc/haproxy", str(site.operator_folder)))
 
     def listens():

@@ -42,8 +42,9 @@ def lose_region(site):
         shutil.rmtree(node.directory / "data")
 
 
-def test_a_region_that_is_killed_under_load_gets_its_records_back(binary, tmp_path):
-    dice = random.Random(settings.SEED)
+@pytest.mark.parametrize("deployment", range(settings.rounds("deployments", short=1, full=4)))
+def test_a_region_that_is_killed_under_load_gets_its_records_back(binary, tmp_path, deployment):
+    dice = random.Random(f"{settings.SEED}-{deployment}")
     site = Production(tmp_path, {EAST: 3, WITNESS: 1, "eu-west-1": 1})
     configure(site, "audit_file_mib = 1")
     with site:
@@ -56,7 +57,11 @@ def test_a_region_that_is_killed_under_load_gets_its_records_back(binary, tmp_pa
                 return encrypt(clients[worker], key, 1_000), time.monotonic()
 
             with Load(work, workers=3, tolerate=True, pause_s=0.01) as load:
-                time.sleep(STORED_WITHIN_S + dice.uniform(2, 6))
+                time.sleep(STORED_WITHIN_S + dice.uniform(0, 2))
+                # Between two segments, so that there is a tail which the other Regions have hashes of.
+                stored = set(segments(site))
+                wait_until(lambda stored=stored: set(segments(site)) - stored, "a segment is written")
+                time.sleep(dice.uniform(2, 3))
                 killed = time.monotonic()
                 lose_region(site)
             due = {request for request, answered in load.noted if answered < killed - STORED_WITHIN_S}
@@ -73,7 +78,7 @@ def test_a_region_that_is_killed_under_load_gets_its_records_back(binary, tmp_pa
         wait_until(lambda: site.run(*verify, check=False).returncode == 0, "the imports are countersigned")
         imported = [log for log in site.json(*verify)["logs"] if log["lostTail"] is not None]
         assert len(imported) >= 3 and sum(log["genuine"] for log in imported) >= len(required)
-        assert any(log["lostTail"] for log in imported) == ("lost with the node" in site.run(*verify).stdout)
+        assert any(log["lostTail"]["records"] for log in imported) and "lost with the node" in site.run(*verify).stdout
 
         newest = files_in(dice.choice(sorted(data.glob("audit-copies/*-*"))))[-1]
         lines = whole_lines(newest)

@@ -65,7 +65,7 @@ def test_what_an_operator_must_keep_is_on_no_node(binary, tmp_path):
     machines = Machines(tmp_path / "deployment", *SITES, "--witness", f"{WITNESS}=127.0.77.5")
     authority = machines.output / "authority"
     expected = {"ca.pem", "ca.key", "api-ca.pem", "api-ca.key", "backup.key", "recovery.kit"}
-    assert {path.name for path in authority.iterdir()} == expected
+    assert {path.name for path in authority.iterdir()} == expected | {".gitignore"}
     secrets = [(authority / name).read_text() for name in ("ca.key", "api-ca.key", "backup.key", "recovery.kit")]
     assert len(machines.hosts) == 5
     for folder in (machines.output / node for node in machines.hosts):

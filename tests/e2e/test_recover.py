@@ -199,7 +199,7 @@ def test_a_rehearsal_touches_nothing_and_two_histories_need_a_choice(tmp_path):
         command = site.recover_command(EAST, flags=[*shares, "--backup-to", site.backups])
         names = re.findall(r"(?m)^  (\S+) \(backups", site.fails(*command))
         plans = [site.json(*command, "--history", name, check=False)["plan"] for name in names]
-        later = {(EAST, "works_again", key), (EAST, "missing", created[1])}
+        later = {(EAST, "carried", key), (EAST, "missing", created[1])}
         assert sorted(map(findings, plans), key=len) == [{(EAST, "missing", created[0])}, later]
         assert sorted(keys for plan in plans for keys in plan["unused"].values()) == sorted([it] for it in created)
 

@@ -18,7 +18,7 @@ from harness import releases, settings
 from harness.cluster import wait_until
 from harness.production import EAST, SOUTH, WEST, WITNESS, Node, Production, findings, install, outcome, until
 
-CARRY = ["--carry-keys", "--carry-denials"]
+CARRY = ["--carry-keys"]
 
 
 def history_at(question, node):
@@ -68,7 +68,8 @@ def test_a_second_recovery_keeps_the_keys_and_denials_of_both_histories(tmp_path
         named = findings(site.json(*site.recover_command(EAST, WEST, flags=choice), check=False)["plan"])
         assert {item for _, kind, item in named if kind == "missing"} == {shared, regional, *other}
         again = {stopped, f"access key {leaked[0]}"} if kept == "first attempt" else set()
-        assert {item for _, kind, item in named if kind == "works_again"} == again
+        assert {item for _, kind, item in named if kind == "carried"} == again
+        assert "works_again" not in {kind for _, kind, _ in named}
         plan = site.recover(EAST, WEST, flags=[*choice, *CARRY])
         assert {lost["authenticity"] for lost in plan["lost"]} == {"signed"} and not plan["unused"]
 
@@ -208,7 +209,7 @@ def test_a_restore_of_an_older_backup_carries_later_keys_and_stops(tmp_path):
         restore = ["restore", older, "--key", site.authority / "backup.key", "--config", node.config]
         restore += ["--others", node.config]
         plain, carrying = (site.json(*restore, *flags, check=False) for flags in ([], CARRY))
-        assert {(it["kind"], it["item"]) for it in plain["findings"]} == {("missing", later), ("works_again", stopped)}
+        assert {(it["kind"], it["item"]) for it in plain["findings"]} == {("missing", later), ("carried", stopped)}
         confirmed = [*restore, *CARRY, "--confirm", EAST, "--plan"]
         assert "the plan is now" in site.fails(*confirmed, plain["plan"])
         assert "review what the plan carries" in site.fails(*confirmed[:-1])

@@ -101,11 +101,13 @@ def request_through_proxy(site, source, claimed):
 def test_only_a_trusted_balancer_reports_the_clients_address_with_the_proxy_protocol(binary, tmp_path):
     site = Production(tmp_path, {EAST: 1})
     [node] = site.nodes
-    node.config.write_text(f'trusted_proxies = ["127.0.0.2"]\n{node.config.read_text()}')
+    node.config.write_text(f'proxy_protocol_from = ["127.0.0.2"]\n{node.config.read_text()}')
     with site:
         assert request_through_proxy(site, "127.0.0.2", "203.0.113.7") == b"HTTP/1.1 200"
         with pytest.raises(OSError):
             request_through_proxy(site, "127.0.0.3", "203.0.113.8")
+        with pytest.raises(OSError), socket.create_connection((node.host, 8101), 10, ("127.0.0.2", 0)) as bare:
+            ssl.create_default_context(cafile=site.bundle).wrap_socket(bare, server_hostname=node.host)
         log = (node.directory / "data" / "audit" / "audit-1.jsonl").read_text()
         assert '"sourceIPAddress":"203.0.113.7"' in log and "203.0.113.8" not in log
 
@@ -158,9 +160,10 @@ def test_a_restore_of_a_sealed_region_needs_a_seal_or_accepts_its_loss(binary, t
         restore += ["--config", node.config, "--others", node.config]
         assert "--unsealed" in site.fails(*restore) and not root_key.exists()
 
-        shares = sorted(pathlib.Path(site.json(*restore, "--new-shares", "2/3")["shares"]).glob("*.share"))
-        site.start(node, wait=False)
-        unlock = ["root-key", "unlock", "--share", shares[0], "--share", shares[2]]
-        wait_until(lambda: site.run(*unlock, check=False).returncode == 0, "two shares unlock the node")
-        site.wait_ready(node)
+        seal = ["--new-passphrase-file", site.passphrase]
+        shares = sorted(pathlib.Path(site.json(*restore, *seal, "--new-shares", "2/3")["shares"]).glob("*.share"))
+        copy = shutil.copy(root_key, tmp_path)
+        assert "sealed" in root_key.read_text().splitlines()[0]
+        site.run("root-key", "seal", "--file", copy, "--share", shares[0], "--share", shares[2], *seal)
+        site.start(node)
         assert site.encrypt(EAST, key)

@@ -110,7 +110,7 @@ class Site:
             "--no-backups",
         )
         for path in (folder / "deployment").glob("*/meridian.toml"):
-            path.write_text(f'trusted_proxies = ["10.0.0.0/8"]\n{path.read_text()}')
+            path.write_text(f'proxy_protocol_from = ["{net.balancer}"]\n{path.read_text()}')
         self.tls = ssl.create_default_context(cafile=self.operator_folder / "api-ca.pem")
         file = configparser.ConfigParser()
         file.read(self.operator_folder / "credentials")

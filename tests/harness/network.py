@@ -52,11 +52,14 @@ class Network:
         self.prefix, self.suffix = ("fd00::", "/64 nodad") if ipv6 else ("10.0.0.", "/24")
         self.hosts: dict[str, Host] = {}
         self.resolvers = [f"{self.prefix}1", f"{self.prefix}2"]
+        self.balancer = f"{self.prefix}3"
         self.resolv_conf = folder / "resolv.conf"
         self.resolv_conf.write_text("".join(f"nameserver {address}\n" for address in self.resolvers))
         # A bridge otherwise changes its address when it gets a port.
         steps = ["link set lo up", "link add hub address 02:00:00:00:00:01 type bridge", "link set hub up"]
-        steps += [f"address add {address}{self.suffix} dev hub" for address in self.resolvers]
+        # Other connections come from the first IPv4 address, or from the last IPv6 one.
+        addresses = [self.resolvers[0], self.balancer, self.resolvers[1]]
+        steps += [f"address add {address}{self.suffix} dev hub" for address in addresses]
         run("ip", "-batch", "-", stdin="\n".join(steps))
         self.heal()
         self.closed = threading.Event()

@@ -91,7 +91,7 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "REGION")]
     confirm: Option<Region>,
     /// The plan id from a run without --confirm. Fails unless exactly that state is restored.
-    /// Required if later backups are damaged, and with the --carry flags.
+    /// Required if other backups cannot be read, and with --carry-keys.
     #[arg(long, value_name = "ID")]
     plan: Option<String>,
     /// Print JSON.
@@ -187,7 +187,10 @@ fn root_keys(
     let file = FileProvider::new(&configured.file);
     if seal.is_some() && file.is_sealed()? {
         // An interrupted run may have sealed it with the new passphrase.
-        let passphrase = seal.take().and_then(|it| it.passphrase);
+        let passphrase = seal
+            .take()
+            .filter(|it| it.shares.is_none())
+            .and_then(|it| it.passphrase);
         let opened = passphrase.and_then(|it| file.opened_by(&Opener::Passphrase(it)).ok());
         let opened = opened.ok_or(RecoveryError::AlreadySealed(configured.file.clone()))?;
         return Ok(Some(opened.root_keys()?));

@@ -275,6 +275,7 @@ pub fn wipe(dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
         dir.key_order(),
         dir.unfinished_reset(),
         dir.persistence_marker(),
+        dir.root().join(kms_os::file::GITIGNORE),
         socket,
     ] {
         // Not every cluster has each of them: only one in the background has a log.

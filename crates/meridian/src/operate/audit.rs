@@ -7,6 +7,7 @@ mod clocks;
 mod escape;
 mod follow;
 mod logs;
+mod lost_log;
 mod prove;
 mod requests;
 mod restores;

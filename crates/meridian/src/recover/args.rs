@@ -115,7 +115,7 @@ pub(crate) struct CarryArgs {
     carry_key: Vec<kms_types::KeyId>,
     /// Apply other histories' key stops, disabled states, revoked grants and access keys, retired
     /// secrets and reported thefts. This is the default.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "drop_denials_of")]
     carry_denials: bool,
     /// Leave the denials of this history behind, and those of the Regions that ran with it, as for
     /// a lab's copy. May be repeated.
@@ -133,7 +133,6 @@ impl CarryArgs {
             carry_from: self.carry_from.clone(),
             carry_keys: self.carry_keys,
             carry_key: self.carry_key.clone(),
-            carry_denials: self.carry_denials,
             drop_denials_of: self.drop_denials_of.clone(),
             ..RecoveryRequest::default()
         }

@@ -25,7 +25,7 @@ pub use log::active_file::ActiveTail;
 pub use log::{AuditLog, AuditOptions, AuditStats};
 pub use record::deletion::DELETED;
 pub use record::event::{Event, ServiceEvent};
-pub use record::import::{IMPORTED, ImportedLog};
+pub use record::import::{IMPORTED, LogEnd, LostLogChange};
 pub use record::members::human_date;
 pub use record::shared_event::as_delivered_to;
 pub use record::user_identity::{SessionIssuer, UserIdentity};

@@ -115,10 +115,14 @@ pub struct NodeConfig {
     pub xks_endpoints: Vec<XksEndpointConfig>,
     /// Makes this node an external key store for another KMS.
     pub xks_proxy: Option<XksProxyConfig>,
-    /// Addresses or networks of reverse proxies that are trusted to report the client's address, in
-    /// `X-Forwarded-For` or with version 2 of the PROXY protocol.
+    /// Addresses or networks of reverse proxies that are trusted to report the client's address in
+    /// `X-Forwarded-For`.
     #[serde(default)]
     pub trusted_proxies: Vec<Network>,
+    /// Addresses or networks of load balancers that pass TLS through. Each of their connections must
+    /// begin with the client's address, in version 2 of the PROXY protocol.
+    #[serde(default)]
+    pub proxy_protocol_from: Vec<Network>,
     /// The initial identity home. Defaults to the first data Region of the voter list. Used only
     /// when that Region is founded.
     #[serde(default)]
@@ -445,6 +449,11 @@ impl NodeConfig {
     /// Returns `true` if only manual backups can keep this node's keys from being lost.
     pub(crate) fn needs_manual_backups(&self) -> bool {
         self.role == Role::Data && self.local.is_none() && self.backup.is_none() && !self.no_backups
+    }
+
+    pub(crate) fn proxies(&self) -> kms_http::TrustedProxies {
+        kms_http::TrustedProxies::new(self.trusted_proxies.clone())
+            .with_proxy_protocol(self.proxy_protocol_from.clone())
     }
 
     /// Returns the settings that the engine uses.

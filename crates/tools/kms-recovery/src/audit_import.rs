@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
     io::{Cursor, Read},
+    ops::Range,
     sync::Arc,
 };
 
@@ -131,7 +132,7 @@ pub async fn run(
     }
     let found = Vec::from_iter(found.into_values());
     let imported = async {
-        let mut importer = Importer::connect(kit, operator, addresses).await?;
+        let mut importer = Importer::connect(kit, operator, addresses, &mut result).await?;
         for log in found.chunk_by(|one, next| one.name.log_id == next.name.log_id) {
             importer.import_log(log, &mut result).await?;
         }
@@ -148,10 +149,14 @@ impl<'a> Importer<'a> {
         kit: &'a Kit,
         operator: &Operator,
         addresses: &[String],
+        result: &mut AuditImport,
     ) -> Result<Self, RecoveryError> {
         let mut nodes = Vec::new();
         for address in addresses {
-            nodes.push(operator.connect(address).await?);
+            match operator.connect(address).await {
+                Ok(node) => nodes.push(node),
+                Err(error) => result.unchecked.push(explain(&error)),
+            }
         }
         let view = DeploymentView::of(nodes.first_mut().ok_or(OperatorError::NoRegion)?).await?;
         kit.check_deployment(view.deployment, &view.region)?;
@@ -184,16 +189,16 @@ impl<'a> Importer<'a> {
             if end.is_some() && Some(stored_bytes) >= listed_bytes {
                 continue;
             }
-            let lines = self.read_file(segments, result).await?;
-            let Some(last) = lines.split(|byte| *byte == b'\n').nth_back(1) else {
-                continue;
-            };
+            let read = self.read_file(segments, result).await;
+            let last = read.text.split(|byte| *byte == b'\n').nth_back(1);
+            // Records in a segment that cannot be read did reach the backups, and are no lost tail.
+            let last = last.filter(|_| Some(read.end) >= listed_bytes);
             end.get_or_insert_with(|| ImportedAudit {
-                last_record: Some(kms_tlog::leaf(last).to_vec()),
+                last_record: Some(last.unwrap_or_default().to_vec()),
                 ..file.clone()
             });
-            if stored_bytes < lines.len() as u64 {
-                self.send_file(file, &lines).await?;
+            if stored_bytes < read.text.len() as u64 {
+                self.send_file(file, &read.text).await?;
             }
         }
         if let Some(end) = end {
@@ -205,41 +210,41 @@ impl<'a> Importer<'a> {
     }
 
     /// Returns the lines of all readable segments of one file.
-    async fn read_file(
-        &self,
-        segments: &[FoundSegment],
-        result: &mut AuditImport,
-    ) -> Result<Vec<u8>, RecoveryError> {
+    async fn read_file(&self, segments: &[FoundSegment], result: &mut AuditImport) -> FileLines {
         let mut file = FileLines::default();
-        let mut damaged = Vec::new();
+        let mut failures = Vec::new();
         for FoundSegment { name, archives } in segments {
-            let mut opened = Err(BoxError::from("it is gone"));
             for archive in archives {
-                let mut input = archive
-                    .read(&name.to_string())
-                    .await?
-                    .take(MAX_SEGMENT_BYTES);
-                let mut bytes = Vec::new();
-                tokio::task::block_in_place(|| input.read_to_end(&mut bytes))
-                    .map_err(kms_os::error::io_error("read", name.to_string().as_ref()))?;
-                opened = self.open(name, &bytes);
-                if opened.is_ok() {
-                    break;
+                match download(archive, name)
+                    .await
+                    .map(|bytes| self.open(name, &bytes))
+                {
+                    Ok(Ok(lines)) => {
+                        file.add(name.range.start, &lines);
+                        break;
+                    }
+                    Ok(Err(damage)) => failures.push((name, true, damage)),
+                    Err(error) => failures.push((name, false, error)),
                 }
             }
-            match opened {
-                Ok(lines) => file.add(name.range.start, &lines),
-                Err(error) => damaged.push(format!("`{name}`: {}", explain(&*error))),
-            }
         }
+        // Another location, or a segment that the node wrote again, may have had the same records.
+        failures.retain(|(name, ..)| !file.covers(&name.range));
         let gap = segments
             .first()
-            .filter(|_| file.has_gap && damaged.is_empty());
+            .filter(|_| failures.is_empty() && !file.gaps.is_empty());
         result
             .missing
             .extend(gap.map(|it| format!("a part of `{}` is not in the backups", it.name.file)));
-        result.missing.extend(damaged);
-        Ok(file.text)
+        for (name, is_damaged, error) in failures {
+            let list = if is_damaged {
+                &mut result.missing
+            } else {
+                &mut result.unchecked
+            };
+            list.push(format!("`{name}`: {}", explain(&*error)));
+        }
+        file
     }
 
     /// Anyone can encrypt for the kit, so only a segment that a node of the Region signed counts.
@@ -312,6 +317,16 @@ impl<'a> Importer<'a> {
     }
 }
 
+async fn download(archive: &Archive, name: &SegmentName) -> Result<Vec<u8>, BoxError> {
+    let mut input = archive
+        .read(&name.to_string())
+        .await?
+        .take(MAX_SEGMENT_BYTES);
+    let mut bytes = Vec::new();
+    tokio::task::block_in_place(|| input.read_to_end(&mut bytes))?;
+    Ok(bytes)
+}
+
 fn describe(name: &SegmentName) -> Option<ImportedAudit> {
     Some(ImportedAudit {
         incarnation: name.incarnation.to_string(),
@@ -330,13 +345,14 @@ struct FileLines {
     /// The offset and the hash of each line. Equal lines at two offsets are two records.
     seen: HashSet<(u64, kms_tlog::Hash)>,
     end: u64,
-    has_gap: bool,
+    gaps: Vec<Range<u64>>,
 }
 
 impl FileLines {
     /// Takes segments in the order of their offsets.
     fn add(&mut self, mut offset: u64, lines: &[u8]) {
-        self.has_gap |= offset > self.end;
+        self.gaps
+            .extend((offset > self.end).then_some(self.end..offset));
         for line in lines.split_inclusive(|byte| *byte == b'\n') {
             // A damaged part of the node's file reads as zeros.
             if !line.starts_with(&[0]) && self.seen.insert((offset, kms_tlog::leaf(line))) {
@@ -345,6 +361,11 @@ impl FileLines {
             offset += line.len() as u64;
         }
         self.end = self.end.max(offset);
+    }
+
+    fn covers(&self, range: &Range<u64>) -> bool {
+        let overlaps = |gap: &Range<u64>| gap.start < range.end && range.start < gap.end;
+        range.end <= self.end && !self.gaps.iter().any(overlaps)
     }
 }
 
@@ -357,7 +378,7 @@ mod tests {
         for (offset, lines) in segments {
             file.add(*offset, lines.as_bytes());
         }
-        (String::from_utf8(file.text).unwrap(), file.has_gap)
+        (String::from_utf8(file.text).unwrap(), !file.gaps.is_empty())
     }
 
     #[test]

@@ -90,7 +90,10 @@ pub enum RecoveryError {
     UnknownAuthority(Region),
     #[error("nothing is written, because a Region would be less strict than before:{}", lines(.0))]
     LessStrict(Vec<String>),
-    #[error("`{}` is sealed already: omit the flags for a new seal", .0.display())]
+    #[error("the node could not unlock its root key: add token `{0}` to its configuration")]
+    TokenNotConfigured(String),
+    #[error("`{}` is sealed already: unlock it with --passphrase-file, --share or --tokens, in place \
+        of the flags for a new seal. An interrupted restore has left any shares beside it", .0.display())]
     AlreadySealed(PathBuf),
     #[error("--client-name needs the authority of these clients: pass --client-ca")]
     NamesWithoutAuthority,

@@ -18,7 +18,8 @@ use crate::{merge::Sources, restrictions::Restrictions, toml_file};
 
 const DEFAULT_HEALTH_PORT: u16 = 8102;
 /// Settings that hold on any machine.
-const PORTABLE: [&str; 18] = [
+const PORTABLE: [&str; 19] = [
+    "proxy_protocol_from",
     "no_backups",
     "private_key_cache",
     "credential",

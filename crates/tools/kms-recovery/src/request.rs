@@ -27,8 +27,6 @@ pub struct RecoveryRequest {
     pub carry_keys: bool,
     /// Carries over these keys, or their materials.
     pub carry_key: Vec<kms_types::KeyId>,
-    /// Whether the operator has asked for denials, which are carried over anyway.
-    pub carry_denials: bool,
     /// The names of the histories whose denials are left behind.
     pub drop_denials_of: Vec<String>,
     /// Whether the new root keys are sealed.
@@ -109,7 +107,7 @@ impl RecoveryRequest {
     }
 
     pub(crate) fn carries(&self) -> bool {
-        self.carry_keys || self.carry_denials || !self.carry_key.is_empty()
+        self.carry_keys || !self.carry_key.is_empty()
     }
 
     pub(crate) fn is_lost(&self, region: &Region) -> bool {

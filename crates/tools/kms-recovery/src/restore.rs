@@ -5,7 +5,7 @@ mod config_file;
 mod surroundings;
 
 use kms_crypto::RecoveryKey;
-use kms_node::NodeConfig;
+use kms_node::{NodeConfig, config::RootTokenConfig};
 use kms_os::{system::OsEntropy, table::escape_text};
 use kms_region::OrderAuthority;
 use kms_rootkey::RootKeys;
@@ -49,7 +49,8 @@ pub struct Restore {
     destination: Destination,
     /// Identifies the state, the node, the files that are left out, and what is carried over.
     pub id: String,
-    carries: bool,
+    /// Whether the operator must have read the plan, because it carries keys or may lack denials.
+    needs_review: bool,
 }
 
 /// What a restore has written.
@@ -99,7 +100,8 @@ impl Restore {
             notes,
             ..
         } = &mut destination;
-        let candidates = surroundings::other_sources(request, &source, keys, config, notes).await;
+        let (candidates, is_partial) =
+            surroundings::other_sources(request, &source, keys, config, notes).await;
         let has_regions = candidates.iter().any(|it| *it.region() != config.region);
         let verifier = surroundings::verifier(config, has_regions)?;
         if root_keys.is_none() && config.root_key.as_ref().is_some_and(|it| it.file.exists()) {
@@ -171,7 +173,7 @@ impl Restore {
             verifier,
             destination,
             id,
-            carries: request.carries(),
+            needs_review: request.carries() || is_partial,
         })
     }
 
@@ -223,8 +225,7 @@ impl Restore {
         now: Timestamp,
     ) -> Result<Restored, RecoveryError> {
         self.check_confirmed(confirmed)?;
-        // Otherwise a location that fails to respond would carry nothing, unnoticed.
-        if self.carries && confirmed.is_none() {
+        if self.needs_review && confirmed.is_none() {
             return Err(RecoveryError::CarryUnconfirmed(self.id));
         }
         let Destination {
@@ -236,6 +237,12 @@ impl Restore {
         self.plan.check_restrictions()?;
         let mut shares = None;
         if let Some((seal, configured)) = seal.zip(config.root_key.as_ref()) {
+            let is_configured = |token: &&RootTokenConfig| {
+                configured.tokens.iter().any(|it| it.label == token.label)
+            };
+            if let Some(token) = seal.tokens.iter().find(|token| !is_configured(token)) {
+                return Err(RecoveryError::TokenNotConfigured(token.label.clone()));
+            }
             // Named by the time, so that the shares of an earlier seal are not in the way.
             let dir = configured
                 .file

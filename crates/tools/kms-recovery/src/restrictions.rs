@@ -59,7 +59,7 @@ impl Restriction {
                  api_tls.client_names"
             }
             Self::Listen => {
-                "a port listened only on another address than its node's: pass --waive listen, and \
+                "a port may have listened only on another address than its node's: pass --waive listen, and \
                  set [listen] in each new configuration before you start it"
             }
         }
@@ -157,7 +157,7 @@ impl Restrictions {
                     && self.client_names.is_empty()
             }
             Restriction::Listen => {
-                known.is_some_and(|it| it.has_narrow_listen) && !self.has_narrow_listen
+                known.map_or(names("listen"), |it| it.has_narrow_listen) && !self.has_narrow_listen
             }
         };
         let all = Restriction::ALL.into_iter();
@@ -199,11 +199,12 @@ mod tests {
                 is_sealed: bit(3) && is_recorded,
                 client_ca: (has_ca && is_carried).then(|| "old".into()),
                 client_names: Vec::from_iter((has_ca && bit(4)).then(|| "old".into())),
-                has_narrow_listen: bit(5) && is_recorded,
+                has_narrow_listen: bit(5),
             };
             let mut lost = Profile::default();
             lost.omitted
                 .extend(has_ca.then(|| "api_tls.client_ca".into()));
+            lost.omitted.extend(bit(5).then(|| "listen".into()));
             lost.restrictions = is_recorded.then(|| old.clone());
             let request = RecoveryRequest {
                 seals: bit(6),

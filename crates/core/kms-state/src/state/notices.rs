@@ -37,7 +37,7 @@ pub enum Notice {
 pub struct BackupMark {
     /// When it was created.
     pub newest: kms_types::Timestamp,
-    /// How many materials have that time. Others may be created before Region time moves on.
+    /// The number of materials. Older ones may still arrive from another Region.
     pub count: u64,
 }
 

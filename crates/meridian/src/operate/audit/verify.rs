@@ -2,13 +2,15 @@
 //! files alone, so that it can run where nobody of the deployment gets.
 
 use clap::Args;
-use kms_audit::{LogText, Problem, RememberedLog, Verdict, verify};
+use kms_audit::{LogText, LostLogChange, Problem, RememberedLog, Verdict, verify};
 use kms_os::say;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, path::PathBuf, thread, time::Duration};
 
 use super::{
+    escape_text,
     logs::{Log, LogName, Logs, Memories, unreadable},
+    lost_log::{self, LostTail},
     signers::{Keys, Signers},
 };
 use crate::failure::Failure;
@@ -59,8 +61,8 @@ struct Judged {
     remembered: RememberedLog,
     verdict: Verdict,
     signers: Option<Signers>,
-    /// For an imported log, the number of newest records that never reached the backups.
-    lost_tail: Option<u64>,
+    /// Present for an imported log.
+    lost_tail: Option<LostTail>,
 }
 
 pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
@@ -103,13 +105,12 @@ impl Report {
                 }
             }
         }
-        let imported = report.judge_imports(&memories, keys.as_ref())?;
+        report.judge_imports(&memories, keys.as_ref())?;
         let read = || report.judged.iter().map(|log| &log.name);
         // Whoever deletes a whole log gets a new one with the next start.
         let is_expected = |name: &LogName| {
             let has_successor = read().any(|other| other.writer() == name.writer());
-            (args.logs.are_all() || has_successor || imported.contains(name))
-                && !args.lost.contains(name)
+            (args.logs.are_all() || has_successor) && !args.lost.contains(name)
         };
         let absent = memories
             .names()
@@ -123,37 +124,49 @@ impl Report {
         Ok(report)
     }
 
-    /// Adds the logs that the judged ones have imported, and returns their names.
-    fn judge_imports(
-        &mut self,
-        memories: &Memories,
-        keys: Option<&Keys>,
-    ) -> Result<Vec<LogName>, Failure> {
-        let mut imports = BTreeMap::new();
+    /// Adds the logs that the judged ones have imported.
+    fn judge_imports(&mut self, memories: &Memories, keys: Option<&Keys>) -> Result<(), Failure> {
+        let mut imports: BTreeMap<LogName, (Log, Vec<LostLogChange>)> = BTreeMap::new();
         for own in &self.judged {
-            for import in own.text.imports(&own.remembered) {
+            for change in own.text.lost_log_changes(&own.remembered) {
+                let (LostLogChange::Imported(end) | LostLogChange::Deleted(end)) = &change;
+                let copies = own.directory.with_file_name("audit-copies");
                 let copy = Log {
-                    directory: own
-                        .directory
-                        .with_file_name("audit-copies")
-                        .join(format!("{}-{}", import.node, import.log_id)),
-                    node: import.node,
-                    id: Some(import.log_id),
+                    directory: copies.join(format!("{}-{}", end.node, end.log_id)),
+                    node: end.node,
+                    id: Some(end.log_id.clone()),
                 };
                 // Without hashes, as after the loss of all Regions, nothing can vouch for it.
                 let name = memories.names_of(&copy).next().cloned();
-                imports.extend(name.map(|name| (name, (copy, import.last_record))));
+                if let Some(name) = name {
+                    imports
+                        .entry(name)
+                        .or_insert((copy, Vec::new()))
+                        .1
+                        .push(change);
+                }
             }
         }
-        for (name, (copy, last_record)) in &imports {
-            if copy.directory.is_dir() && self.judged.iter().all(|log| log.name != *name) {
+        imports.retain(|_, (_, changes)| {
+            changes
+                .iter()
+                .any(|it| matches!(it, LostLogChange::Imported(_)))
+        });
+        for (name, (copy, changes)) in &imports {
+            if self.judged.iter().all(|log| log.name != *name) {
                 self.judged.extend(judge(copy, memories, keys)?);
             }
             for log in self.judged.iter_mut().filter(|log| log.name == *name) {
-                log.excuse_lost_tail(last_record);
+                let last = log.text.leaves.last();
+                log.lost_tail = Some(lost_log::excuse(
+                    &mut log.verdict,
+                    &log.remembered,
+                    last,
+                    changes,
+                ));
             }
         }
-        Ok(imports.into_keys().collect())
+        Ok(())
     }
 
     fn print(&self) {
@@ -192,30 +205,6 @@ impl Report {
     }
 }
 
-impl Judged {
-    /// Accepts the absence of the records after the last one that reached the backups.
-    fn excuse_lost_tail(&mut self, last_record: &str) {
-        let is_last = |leaf: &_| hex::encode(leaf) == last_record;
-        let RememberedLog { first, leaves, .. } = &self.remembered;
-        let remembered_until = first + leaves.len() as u64;
-        let stored_until = match leaves.iter().rposition(is_last) {
-            Some(at) => first + at as u64 + 1,
-            // The backups were ahead of the hashes, so only the import's record vouches for the end.
-            None => {
-                if !self.text.leaves.last().is_some_and(is_last) {
-                    let record = remembered_until + self.verdict.not_covered;
-                    self.verdict.problems.push(Problem::Dropped { record });
-                }
-                self.lost_tail = Some(0);
-                return;
-            }
-        };
-        let is_tail = |problem: &Problem| matches!(problem, Problem::Dropped { record } if *record >= stored_until);
-        self.verdict.problems.retain(|problem| !is_tail(problem));
-        self.lost_tail = Some(remembered_until - stored_until);
-    }
-}
-
 /// None if nobody remembers it.
 fn judge(log: &Log, memories: &Memories, keys: Option<&Keys>) -> Result<Option<Judged>, Failure> {
     for name in memories.names_of(log) {
@@ -223,7 +212,11 @@ fn judge(log: &Log, memories: &Memories, keys: Option<&Keys>) -> Result<Option<J
         let Some(remembered) = memories.read(name)? else {
             continue;
         };
-        let text = LogText::read(&log.directory, log.node).map_err(unreadable(&log.directory))?;
+        // Retention deletes the directory of an imported log with its last file.
+        let text = match log.directory.exists() {
+            true => LogText::read(&log.directory, log.node).map_err(unreadable(&log.directory))?,
+            false => LogText::default(),
+        };
         let mut deleted_until = text.deleted_until(&remembered);
         // The node may have deleted a file just now.
         if deleted_until < text.said_deleted_until() {
@@ -278,11 +271,16 @@ fn print(log: &Judged) {
         "{name}: {genuine} of {all} records match their stored hashes; {not_covered} newer ones \
          are not covered yet"
     );
-    if let Some(count @ 1..) = log.lost_tail {
+    if let Some(LostTail {
+        records: records @ 1..,
+        after,
+    }) = &log.lost_tail
+    {
         let end = remembered.first + all as u64;
+        let after = escape_text(after.as_deref().unwrap_or_default());
         say!(
-            "  records {} to {} were lost with the node, before they reached the backups",
-            end - count,
+            "  records {} to {}, after {after}, were lost with the node",
+            end - records,
             end - 1
         );
     }

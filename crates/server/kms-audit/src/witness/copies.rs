@@ -21,7 +21,7 @@ use std::{
 };
 
 use crate::{
-    Answer, CopiedLog, Question, Retention, Search,
+    Answer, CopiedLog, LogEnd, Question, Retention, Search,
     log::active_file::log_id,
     store::{
         compressed::Decompressor,
@@ -254,16 +254,43 @@ impl Copies {
         Ok(files)
     }
 
-    /// Returns the files, complete or not, of the logs that none of the `members` writes any more.
-    pub fn orphaned_files(&self, members: &BTreeSet<NodeId>) -> io::Result<Vec<PathBuf>> {
-        let mut files = Vec::new();
+    /// Returns the files, with their lengths, of the logs that no member has added to for an hour.
+    pub fn orphaned_files(
+        &self,
+        members: &BTreeSet<NodeId>,
+        now: Timestamp,
+    ) -> io::Result<Vec<(PathBuf, u64)>> {
+        let mut orphans = Vec::new();
         for Folder { node, path } in self.folders()? {
-            if !members.contains(&node) || path != self.present(node).path {
-                let listed = snapshot(&path)?.into_iter();
-                files.extend(listed.map(|file| full_file::stored_path(&file.path)));
+            let mut is_written = false;
+            let mut files = Vec::new();
+            for file in snapshot(&path)? {
+                let path = full_file::stored_path(&file.path);
+                let about = fs::metadata(&path)?;
+                is_written |= about.mtime() + 3_600 > now.as_secs().cast_signed();
+                files.push((path, about.len()));
+            }
+            if !(is_written && members.contains(&node) && path == self.present(node).path) {
+                orphans.extend(files);
             }
         }
-        Ok(files)
+        Ok(orphans)
+    }
+
+    /// Returns the last record that [`Self::delete_outdated`] takes from each log that has ended.
+    pub fn outdated_former_logs(&self, now: Timestamp) -> io::Result<Vec<LogEnd>> {
+        let mut ends = Vec::new();
+        for folder in self.folders()? {
+            let CopiedLog { node, id } = folder.log();
+            let Some(log_id) = id.filter(|_| folder.path != self.present(node).path) else {
+                continue;
+            };
+            if let Some(file) = self.retention.outdated(self.files_of(&folder)?, now).last() {
+                let last = full_file::each_line(&file.path)?.last().transpose()?;
+                ends.extend(last.map(|line| LogEnd::at(node, log_id, &line)));
+            }
+        }
+        Ok(ends)
     }
 
     /// Deletes what need not stay at this time, also of nodes that send nothing any more.

@@ -12,7 +12,7 @@ use std::{
 use crate::{
     record::{
         deletion::deletion,
-        import::{ImportedLog, imported_log},
+        import::{LostLogChange, lost_log_change},
     },
     store::{
         full_file::{check_unambiguous, stored_path},
@@ -34,8 +34,8 @@ pub struct LogText {
     files: Vec<(PathBuf, usize)>,
     /// The hash of each record of a deletion, and up to which record it goes.
     deletions: HashMap<Hash, u64>,
-    /// The hash of each record of an import, and what it says.
-    imports: HashMap<Hash, ImportedLog>,
+    /// The hash of each record about a lost log, and what it says.
+    lost_log_changes: HashMap<Hash, LostLogChange>,
     /// What is wrong with files as a whole. The others are read all the same.
     pub unreadable: Vec<String>,
     /// One was gone when it was its turn.
@@ -101,8 +101,8 @@ impl LogText {
             self.leaves.push(hash);
             self.deletions
                 .extend(deletion(&line).map(|until| (hash, until)));
-            self.imports
-                .extend(imported_log(&line).map(|log| (hash, log)));
+            self.lost_log_changes
+                .extend(lost_log_change(&line).map(|change| (hash, change)));
         }
         Ok(())
     }
@@ -123,12 +123,12 @@ impl LogText {
         known.copied().fold(forgotten, u64::max)
     }
 
-    /// Returns the imports whose records are remembered, oldest first. Anyone can write others.
-    pub fn imports(&self, remembered: &RememberedLog) -> Vec<ImportedLog> {
+    /// Returns the changes of lost logs whose records are remembered. Anyone can write others.
+    pub fn lost_log_changes(&self, remembered: &RememberedLog) -> Vec<LostLogChange> {
         let known = remembered
             .leaves
             .iter()
-            .filter_map(|hash| self.imports.get(hash));
+            .filter_map(|hash| self.lost_log_changes.get(hash));
         known.cloned().collect()
     }
 

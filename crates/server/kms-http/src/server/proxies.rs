@@ -16,34 +16,53 @@ const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto")
 
 /// The proxies that are believed; none by default.
 #[derive(Debug, Clone, Default)]
-pub struct TrustedProxies(Vec<Network>);
+pub struct TrustedProxies {
+    with_headers: Vec<Network>,
+    with_proxy_protocol: Vec<Network>,
+}
 
 impl TrustedProxies {
     /// Believes every address of these networks.
     pub fn new(networks: Vec<Network>) -> Self {
-        Self(networks)
+        Self {
+            with_headers: networks,
+            with_proxy_protocol: Vec::new(),
+        }
+    }
+
+    /// Requires the PROXY protocol from these networks. If it were optional, a client behind a
+    /// balancer that does not send it could.
+    pub fn with_proxy_protocol(self, networks: Vec<Network>) -> Self {
+        Self {
+            with_proxy_protocol: networks,
+            ..self
+        }
     }
 
     fn is_trusted(&self, address: IpAddr) -> bool {
-        self.0.iter().any(|network| network.contains(address))
+        self.with_headers
+            .iter()
+            .any(|network| network.contains(address))
     }
 
-    /// Consumes a trusted peer's header of the PROXY protocol, version 2, and returns the client's
-    /// address. Without such a header, or in a health check, that is `peer`.
+    /// Consumes a listed peer's header of the PROXY protocol, version 2, and returns the client's
+    /// address. For other peers, and in a health check, that is `peer`.
     pub(super) async fn read_origin(
         &self,
         stream: &mut TcpStream,
         peer: IpAddr,
     ) -> io::Result<IpAddr> {
-        // Neither TLS nor HTTP begins with a carriage return.
-        let mut first = [0];
-        if !self.is_trusted(peer) || stream.peek(&mut first).await? == 0 || first != *b"\r" {
+        if !self.with_proxy_protocol.iter().any(|it| it.contains(peer)) {
             return Ok(peer);
         }
         // No byte beyond the header may be taken: the handshake follows it.
         let mut start = [0; 16];
         stream.read_exact(&mut start).await?;
-        let [.., high, low] = start;
+        let [b'\r', .., high, low] = start else {
+            return Err(io::Error::other(
+                "the connection lacks a PROXY header of version 2",
+            ));
+        };
         let mut rest = vec![0; u16::from_be_bytes([high, low]).into()];
         stream.read_exact(&mut rest).await?;
         let bytes = [&start, rest.as_slice()].concat();

@@ -76,11 +76,10 @@ impl Admin {
         &self,
         request: pb::RecordBackupRequest,
     ) -> Reply<pb::ChangeReply> {
-        let mark = decode(&request.mark).map_err(|error| AdminError::Invalid(error.to_string()))?;
+        let mark: kms_state::BackupMark =
+            decode(&request.mark).map_err(|error| AdminError::Invalid(error.to_string()))?;
         let state = self.linearizable_state().await?;
-        // A mark from the future would hide later keys.
-        let mark = manual::mark_of(&state).min(mark);
-        if state.level() >= Level::MANUAL_BACKUP_MARK && mark > manual::recorded_mark(&state) {
+        if state.level() >= Level::MANUAL_BACKUP_MARK && mark != manual::recorded_mark(&state) {
             let notice = (manual::NOTICE.to_owned(), Notice::BackedUp(mark));
             self.change_notices(&[notice], &[]).await?;
         }

@@ -1,7 +1,7 @@
 //! The commands that need an offline key, and the check that ends a recovery.
 
 use kms_admin::{AdminError, admin_messages as pb};
-use kms_audit::{IMPORTED, ImportedLog, Part};
+use kms_audit::{IMPORTED, LogEnd, Part};
 use kms_os::error::explain;
 use kms_region::{Order, OrderError, OrderedAction, deployment_orders};
 use kms_state::{Command, Expectation, Origin, Outcome, Proposal, SignedOrder, State, decode};
@@ -103,11 +103,7 @@ impl Admin {
             )?;
         }
         if let Some(last_record) = &piece.last_record {
-            let log = ImportedLog {
-                node: piece.node,
-                log_id: format!("{:016x}", piece.log_id),
-                last_record: hex::encode(last_record),
-            };
+            let log = LogEnd::at(piece.node, format!("{:016x}", piece.log_id), last_record);
             self.audited(IMPORTED, json!(log), async { done("") })
                 .await?;
         }

@@ -19,7 +19,7 @@ use std::{
 };
 use tokio::{
     sync::Notify,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep, timeout_at},
 };
 
 use super::archive::ExactCopy;
@@ -31,9 +31,11 @@ use crate::{
     telemetry::task_alarms,
 };
 
-/// With `ROUND_LIMIT`, this makes the ten seconds within which a record is stored.
 const INTERVAL: Duration = Duration::from_secs(4);
-const ROUND_LIMIT: Duration = Duration::from_secs(5);
+/// A record that is not stored after this time raises an alarm.
+const MAX_DELAY: Duration = Duration::from_secs(10);
+/// A recovered Region leaves the lost logs alone for this long, so that they can be imported.
+const IMPORT_PERIOD_MS: u64 = 7 * 86_400_000;
 /// Between two checks that the active file's segments still exist.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Older files are checked and written in a twentieth of the time.
@@ -92,11 +94,14 @@ impl AuditBackups {
     pub(crate) async fn delete_expired(&self, retention: Retention) -> Result<(), BoxError> {
         let state = self.group.applied().state.clone();
         let members = self.group.member_ids();
+        let has_had_time = state
+            .running_since()
+            .is_some_and(|since| state.region_time().millis_since(since) > IMPORT_PERIOD_MS);
         let is_gone = |name: &SegmentName| match name.incarnation == self.incarnation {
             true => name
                 .node()
                 .is_some_and(|it| it == self.group.node() || !members.contains(&it)),
-            false => is_predecessor(&state, name.incarnation),
+            false => has_had_time && is_predecessor(&state, name.incarnation),
         };
         let mut logs: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for stored in self.archive().list().await? {
@@ -131,21 +136,34 @@ impl AuditBackups {
             chain: Vec::new(),
             checked_at: Instant::now(),
         };
+        // Every record from before this time is stored.
+        let mut stored_until = Instant::now();
         loop {
-            // A write to a stalled volume cannot be cancelled, so it is reported and awaited.
+            let began = Instant::now();
+            let due = stored_until + MAX_DELAY;
             let mut round = pin!(self.store_newest(&mut progress));
-            let mut is_late = false;
+            // A write to a stalled volume cannot be cancelled, so it is reported and awaited.
+            let mut deadline = due.max(began + INTERVAL);
             let result = loop {
-                match timeout(ROUND_LIMIT, &mut round).await {
+                match timeout_at(deadline, &mut round).await {
                     Ok(result) => break result,
-                    Err(_) => task_alarms::observe(NEW_RECORDS, &Err::<(), _>("it is too slow")),
+                    Err(_) => task_alarms::raise(NEW_RECORDS, "it is too slow"),
                 }
-                is_late = true;
+                deadline += INTERVAL;
             };
-            if !is_late || result.is_err() {
-                task_alarms::observe(NEW_RECORDS, &result.map_err(|error| explain(&*error)));
+            match result {
+                Ok(()) => stored_until = began,
+                Err(error) if Instant::now() >= due => {
+                    task_alarms::raise(NEW_RECORDS, &explain(&*error))
+                }
+                Err(_) => {}
             }
-            next_round(INTERVAL).await;
+            if stored_until.elapsed() < MAX_DELAY {
+                task_alarms::clear(NEW_RECORDS);
+            }
+            if began.elapsed() < INTERVAL {
+                next_round(INTERVAL).await;
+            }
         }
     }
 

@@ -90,7 +90,7 @@ impl AuditFiles {
     async fn delete_outdated_copies(
         &self,
         now: Timestamp,
-        archived: &mut BTreeSet<PathBuf>,
+        archived: &mut BTreeSet<(PathBuf, u64)>,
     ) -> Result<(), BoxError> {
         if let Some(archive) = self
             .archive
@@ -102,12 +102,17 @@ impl AuditFiles {
                 self.copies.clone(),
                 self.group.member_ids().into_iter().collect(),
             );
-            for path in blocking(move || copies.orphaned_files(&members)).await?? {
-                if !archived.contains(&path) {
-                    archive.store_orphan(path.clone()).await?;
-                    archived.insert(path);
+            for file in blocking(move || copies.orphaned_files(&members, now)).await?? {
+                if !archived.contains(&file) {
+                    archive.store_orphan(file.0.clone()).await?;
+                    archived.insert(file);
                 }
             }
+        }
+        // A lost log cannot record its own deletions any more.
+        let copies = self.copies.clone();
+        for end in blocking(move || copies.outdated_former_logs(now)).await?? {
+            self.audit.append(self.deletion_record(json!(end))).await?;
         }
         let copies = self.copies.clone();
         Ok(blocking(move || copies.delete_outdated(now)).await??)
@@ -250,11 +255,32 @@ impl AuditFiles {
         Ok(true)
     }
 
-    /// Deletes a file only once its content is verified in the archive and in the backups.
     async fn delete_outdated(&self, files: Vec<FullFile>, done: &mut Done) -> Result<(), BoxError> {
+        let backups = self
+            .backups
+            .as_deref()
+            .filter(|backups| backups.is_enabled());
+        let deleted = self.delete_verified(files, backups, done).await;
+        // Also after a failure, because this frees space in a location that is full.
+        let began = Instant::now();
+        if let Some(backups) = backups.filter(|_| self.retention != Retention::default())
+            && done.next_expiry.is_none_or(|due| due <= began)
+        {
+            backups.delete_expired(self.retention).await?;
+            done.next_expiry = Some(began + EXPIRY_INTERVAL);
+        }
+        deleted
+    }
+
+    /// Deletes a file only once its content is verified in the archive and in the backups.
+    async fn delete_verified(
+        &self,
+        files: Vec<FullFile>,
+        backups: Option<&AuditBackups>,
+        done: &mut Done,
+    ) -> Result<(), BoxError> {
         let now = self.group.applied().state.region_time();
         let retention = self.retention;
-        let backups = self.backups.as_ref().filter(|backups| backups.is_enabled());
         for file in blocking(move || retention.outdated(files, now)).await? {
             if let Some(archive) = &done.archive {
                 archive.store_verified(&file).await?;
@@ -264,13 +290,6 @@ impl AuditFiles {
             }
             self.delete(file).await?;
             done.next_expiry = None;
-        }
-        let began = Instant::now();
-        if let Some(backups) = backups.filter(|_| retention != Retention::default())
-            && done.next_expiry.is_none_or(|due| due <= began)
-        {
-            backups.delete_expired(retention).await?;
-            done.next_expiry = Some(began + EXPIRY_INTERVAL);
         }
         Ok(())
     }
@@ -303,6 +322,10 @@ impl AuditFiles {
             // All of them, since the records of earlier deletions are deleted as well.
             "deletedUntil": records.map(|records| records.end),
         });
+        self.deletion_record(parameters)
+    }
+
+    fn deletion_record(&self, parameters: serde_json::Value) -> Record<'static> {
         let entropy: &mut dyn Entropy = &mut OsEntropy;
         let identity = UserIdentity::service("node.meridian.internal");
         let time = self.group.record_time();

@@ -49,28 +49,18 @@ fn material_times(state: &State) -> impl Iterator<Item = Timestamp> {
 }
 
 fn mark(times: impl Iterator<Item = Timestamp>) -> BackupMark {
-    times.fold(BackupMark::default(), |mark, at| {
-        match at.cmp(&mark.newest) {
-            std::cmp::Ordering::Less => mark,
-            std::cmp::Ordering::Equal => BackupMark {
-                count: mark.count + 1,
-                ..mark
-            },
-            std::cmp::Ordering::Greater => BackupMark {
-                newest: at,
-                count: 1,
-            },
-        }
+    times.fold(BackupMark::default(), |mark, at| BackupMark {
+        newest: mark.newest.max(at),
+        count: mark.count + 1,
     })
 }
 
 fn oldest_missing(times: impl Iterator<Item = Timestamp>, mark: BackupMark) -> Option<Timestamp> {
-    let mut simultaneous = 0;
-    let is_missing = |at: &Timestamp| {
-        simultaneous += u64::from(*at == mark.newest);
-        *at > mark.newest || *at == mark.newest && simultaneous > mark.count
-    };
-    times.filter(is_missing).min()
+    let (older, newer): (Vec<_>, Vec<_>) = times.partition(|at| *at <= mark.newest);
+    match older.len() as u64 > mark.count {
+        true => Some(mark.newest),
+        false => newer.into_iter().min(),
+    }
 }
 
 #[cfg(test)]
@@ -87,5 +77,7 @@ mod tests {
                 assert_eq!(missing.as_ref(), times[backed_up..created].first());
             }
         }
+        let late_replica = times.into_iter().chain([Timestamp::from_millis(3)]);
+        assert!(oldest_missing(late_replica, mark(times.into_iter())).is_some());
     }
 }

@@ -13,7 +13,7 @@ use kms_engine::{
     keyring::RegionKeyRing,
     signing_keys::SigningKeys,
 };
-use kms_http::{ApiPort, TrustedProxies};
+use kms_http::ApiPort;
 use kms_ops::Settings;
 use kms_pki::{TlsError, api_tls::ApiTls};
 use kms_raft::{Elections, LEASE, Storage, StorageOptions, Tuning, raft_config};
@@ -439,7 +439,7 @@ async fn open_xks_proxy(
         tls: Some(Arc::new(tls.map_err(|error| failed(error.to_string()))?)),
         listener: listen(proxy.listen, "xks_proxy").await?,
         options: crate::api::file_budget::port_options(config),
-        proxies: TrustedProxies::new(config.trusted_proxies.clone()),
+        proxies: config.proxies(),
     };
     Ok(Some((port, tenants.map_err(failed)?)))
 }

@@ -12,7 +12,7 @@ use kms_engine::{
     region_driver::{self, RegionHandle},
     timers, usage,
 };
-use kms_http::{ApiPort, Authenticator, IamScopes, TrustedProxies, server::serve_protocol};
+use kms_http::{ApiPort, Authenticator, IamScopes, server::serve_protocol};
 use kms_transport::{Access, ClusterServer, KnownRegions, Services};
 use kms_types::Region;
 use std::{
@@ -258,7 +258,7 @@ impl Node {
             listener: api,
             tls: api_tls,
             options: crate::api::file_budget::port_options(&self.config),
-            proxies: TrustedProxies::new(self.config.trusted_proxies.clone()),
+            proxies: self.config.proxies(),
         };
         let xks_proxy = xks_proxy.map(|(port, tenants)| {
             let service = service.clone();

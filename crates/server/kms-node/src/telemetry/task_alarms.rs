@@ -42,6 +42,18 @@ pub(crate) fn observe<T>(task: &str, result: &Result<T, impl Display>) {
     }
 }
 
+/// Raises the alarm at once, for a task that knows that it is late.
+pub(crate) fn raise(task: &str, error: &str) {
+    let last = Instant::now();
+    let streak = FailureStreak {
+        first: last.checked_sub(MIN_DURATION).unwrap_or(last),
+        last,
+        count: MIN_FAILURES,
+        error: error.to_owned(),
+    };
+    failing().insert(task.to_owned(), streak);
+}
+
 /// Notes that a task has nothing left to do.
 pub(crate) fn clear(task: &str) {
     failing().remove(task);

@@ -67,6 +67,7 @@ pub(super) fn omitted(config: &NodeConfig) -> Vec<String> {
         request_rates: _,
         aws_managed_services: _,
         trusted_proxies: _,
+        proxy_protocol_from: _,
         usage_interval_s: _,
         serving_leases: _,
         election: _,

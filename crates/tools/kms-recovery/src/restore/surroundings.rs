@@ -141,20 +141,22 @@ async fn locations(
 
 /// Reads the Region's other histories. For a Region that is restored alone, it also reads the other
 /// Regions' backups: they will follow its records when they are added again, and would lose
-/// whatever it lacks.
+/// whatever it lacks. Also returns whether a history could not be read.
 pub(super) async fn other_sources(
     request: &RecoveryRequest,
     found: &Recovered,
     keys: &[Arc<RecoveryKey>],
     config: &NodeConfig,
     notes: &mut Vec<String>,
-) -> Vec<Candidate> {
+) -> (Vec<Candidate>, bool) {
     let mut selection = selection(
         locations(&request.backups, found, config, notes).await,
         config,
     );
     let mut others = Vec::new();
+    let mut is_partial = false;
     let mut note = |error| {
+        is_partial = true;
         notes.push(format!(
             "Could not compare it with other backups: {}.",
             explain(&error)
@@ -190,7 +192,7 @@ pub(super) async fn other_sources(
             )),
         }
     }
-    others
+    (others, is_partial)
 }
 
 /// Only other Regions' orders need verifying, so without them the node needs no `ca.pem` yet.

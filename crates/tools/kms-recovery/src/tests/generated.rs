@@ -359,6 +359,7 @@ impl History<'_> {
             Extra::Material(key, _) => Some(*key),
             _ => None,
         });
+        let mut keeps_denials = false;
         if !is_old_release {
             request.carry_keys = self.dice.one_in(2);
             request.carry_key = self
@@ -367,7 +368,7 @@ impl History<'_> {
                 .filter(|_| self.dice.one_in(3))
                 .into_iter()
                 .collect();
-            request.carry_denials = !self.has_unrecorded_fork && self.dice.one_in(2);
+            keeps_denials = !self.has_unrecorded_fork && self.dice.one_in(2);
             // Unsigned histories, and the denials of those that were left behind, must be named.
             let is_left = |it: &FoundBranch| {
                 it.sites.iter().zip(&chosen.sites).any(|(other, own)| {
@@ -383,22 +384,17 @@ impl History<'_> {
                 |it: &FoundBranch| chosen.sites[0].is_signed() != it.sites[0].is_signed();
             let needs_names = self.has_unrecorded_fork
                 || found.iter().any(is_mixed)
-                || request.carry_denials && found.iter().any(is_left);
+                || keeps_denials && found.iter().any(is_left);
             let others = found
                 .iter()
                 .filter(|it| needs_names && !std::ptr::eq(*it, chosen));
             request.carry_from = others.flat_map(|it| &it.sites).map(Site::name).collect();
         }
-        // The flag changes nothing, so denials are left behind only by name.
-        let mut flags = RecoveryRequest {
-            carry_denials: false,
-            ..request.clone()
-        };
-        if !request.carry_denials {
+        if !keeps_denials {
             let others = found.iter().filter(|it| !std::ptr::eq(*it, chosen));
-            flags.drop_denials_of = others.flat_map(|it| &it.sites).map(Site::name).collect();
+            request.drop_denials_of = others.flat_map(|it| &it.sites).map(Site::name).collect();
         }
-        let plan = self.plan(&flags, found).unwrap();
+        let plan = self.plan(&request, found).unwrap();
         let mut sites = execute(plan, &chosen.sites, is_old_release, &mut self.dice);
         for (at, site) in sites.iter_mut().enumerate() {
             let actual = site.observe();
@@ -459,7 +455,7 @@ impl History<'_> {
                     .insert(*id);
                 self.count("carried material");
             }
-            _ if !request.carry_denials => {}
+            _ if !request.drop_denials_of.is_empty() => {}
             Extra::Stop(key, nonce) => {
                 expected.stops.insert((*key, *nonce), false);
                 self.count("carried stop");

@@ -1,0 +1,55 @@
+//! Which missing records of an imported log are accounted for.
+
+use kms_audit::{LogEnd, LostLogChange, Problem, RememberedLog, Verdict};
+use serde::Serialize;
+
+/// The newest records of a lost node, which never reached the backups.
+#[derive(Serialize)]
+pub(super) struct LostTail {
+    pub(super) records: u64,
+    /// The time of the last record that did.
+    pub(super) after: Option<String>,
+}
+
+/// Removes the problems about records that were never imported, or that retention has deleted.
+/// `last_found` is the hash of the last record in the files.
+pub(super) fn excuse(
+    verdict: &mut Verdict,
+    remembered: &RememberedLog,
+    last_found: Option<&[u8; 32]>,
+    changes: &[LostLogChange],
+) -> LostTail {
+    let remembered_until = remembered.first + remembered.leaves.len() as u64;
+    let is_end = |end: &LogEnd, leaf: &[u8; 32]| hex::encode(leaf) == end.last_record;
+    // A record without a stored hash is newer than all others.
+    let position = |end: &LogEnd| {
+        let at = remembered.leaves.iter().rposition(|leaf| is_end(end, leaf));
+        at.map_or(u64::MAX, |at| remembered.first + at as u64 + 1)
+    };
+    let (mut deleted_until, mut imported_until, mut imported) = (0, 0, None);
+    for change in changes {
+        match change {
+            LostLogChange::Deleted(end) => deleted_until = deleted_until.max(position(end)),
+            // An import from an older copy of the backups excuses nothing more.
+            LostLogChange::Imported(end) if position(end) >= imported_until => {
+                (imported_until, imported) = (position(end), Some(end));
+            }
+            LostLogChange::Imported(_) => {}
+        }
+    }
+    let kept = deleted_until..imported_until;
+    let is_excused =
+        |it: &Problem| matches!(it, Problem::Dropped { record } if !kept.contains(record));
+    verdict.problems.retain(|problem| !is_excused(problem));
+    let has_end = imported
+        .zip(last_found)
+        .is_some_and(|(end, leaf)| is_end(end, leaf));
+    if imported_until == u64::MAX && !kept.is_empty() && !has_end {
+        let record = remembered_until + verdict.not_covered;
+        verdict.problems.push(Problem::Dropped { record });
+    }
+    LostTail {
+        records: remembered_until.saturating_sub(imported_until),
+        after: imported.and_then(|end| end.last_event_time.clone()),
+    }
+}
