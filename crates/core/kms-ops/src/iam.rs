@@ -52,6 +52,7 @@ pub use credentials::{OpenedToken, open_session_token, seal_session_token};
 pub use error::IamError;
 pub use events::{Lookup, LookupAttribute, LookupFault};
 pub use params::Params;
+pub use trust::roles_open_to_any_tenant;
 pub use web_identity::{TokenClaims, web_identity};
 
 /// A result as a tree; the Query protocol writes it as XML.

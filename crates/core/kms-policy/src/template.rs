@@ -82,6 +82,11 @@ impl Template {
         Self(parts.finish())
     }
 
+    /// Returns `false` if it consists only of wildcards and variables.
+    pub(crate) fn has_literal_text(&self) -> bool {
+        self.0.iter().any(|part| matches!(part, Part::Literal(_)))
+    }
+
     /// True when the pattern matches the whole of `text`; never when a variable has no single
     /// value.
     pub(crate) fn matches(&self, text: &str, context: &dyn ContextSource, steps: &Steps) -> bool {

@@ -20,7 +20,8 @@ impl IamContext<'_> {
         self.decide(action, resource, Target::Plain { resource }, &conditions)
     }
 
-    /// Authorizes `iam:Create<kind>`. Conditions see the resource as it will be created.
+    /// Authorizes `iam:Create<kind>`, and `iam:Tag<kind>` if there are tags. Conditions see the
+    /// resource as it will be created.
     pub(super) fn authorize_creation(
         &self,
         kind: &str,
@@ -37,14 +38,7 @@ impl IamContext<'_> {
         if tags.is_empty() {
             return Ok(());
         }
-        // A Deny on tagging also covers the tags that a resource is created with.
-        match self.decide(&format!("iam:Tag{kind}"), resource, target, &conditions) {
-            Err(IamError::AccessDenied {
-                reason: Denial::Implicit(_),
-                ..
-            }) => Ok(()),
-            decided => decided,
-        }
+        self.decide(&format!("iam:Tag{kind}"), resource, target, &conditions)
     }
 
     pub(super) fn decide(

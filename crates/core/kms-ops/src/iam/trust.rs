@@ -1,7 +1,7 @@
 //! Trust policies: stored with the unique ids of the users and roles that they name (section 9.4).
 
-use kms_policy::{Context, Guarded, NoGrants, PolicyKind, Target};
-use kms_state::{State, TrustPolicy, iam::Role};
+use kms_policy::{Context, Guarded, NoGrants, Policy, PolicyKind, Target};
+use kms_state::{IdentityKey, IdentityRecord, State, TrustPolicy, iam::Role};
 use kms_types::AccountId;
 
 use super::{IamError, call::IamContext, inline_policies::check};
@@ -18,7 +18,41 @@ pub(super) fn checked(context: &IamContext<'_>, document: &str) -> Result<TrustP
         .map_err(|error| {
             IamError::MalformedPolicyDocument(format!("Invalid principal in policy: {error}"))
         })?;
+    // AWS keeps the roles that are older than this rule, and a twin copies them.
+    if !context.is_twin
+        && let Some(text) = open_trust(context.view, context.account(), &policy)
+    {
+        return Err(IamError::MalformedPolicyDocument(text));
+    }
     Ok(TrustPolicy::new(document, bindings))
+}
+
+/// Returns the stored roles that every customer of a shared identity provider can assume.
+pub fn roles_open_to_any_tenant(view: &State) -> impl Iterator<Item = &Role> {
+    let records = view.identity().all();
+    records.filter_map(|stored| match &stored.record {
+        IdentityRecord::Role(role) => {
+            open_trust(view, role.account, role.trust_policy.compiled()?).map(|_| role)
+        }
+        _ => None,
+    })
+}
+
+/// Returns IAM's message if `policy` admits every customer of a provider of the account.
+fn open_trust(view: &State, account: AccountId, policy: &Policy) -> Option<String> {
+    let first = IdentityKey::OidcProvider(account, String::new());
+    view.identity().from(&first).find_map(|record| {
+        let IdentityRecord::OidcProvider(provider) = record else {
+            return None;
+        };
+        let keys = policy.missing_tenant_keys(account, &provider.url)?;
+        Some(format!(
+            "Trust policy with trusted principal {} must evaluate, using StringEquals, StringLike \
+             or StringEqualsIgnoreCase, {} which is not scoped to all.",
+            provider.arn(),
+            keys.join(" or ")
+        ))
+    })
 }
 
 /// The document as it is shown: an id in the place of an ARN whose user or role is gone, or is

@@ -409,6 +409,36 @@ fn a_user_keeps_its_tags_while_it_is_renamed() {
 }
 
 #[test]
+fn creating_with_tags_needs_the_permission_to_tag() {
+    let mut f = Fixture::new();
+    let ann = caller(&mut f);
+    let trust = super::identities::trust(OWN);
+    let document = r#"{"Statement":{"Effect":"Deny","Action":"kms:*","Resource":"*"}}"#;
+    let params = [
+        ("UserName", "new"),
+        ("RoleName", "new"),
+        ("AssumeRolePolicyDocument", &trust),
+        ("PolicyName", "new"),
+        ("PolicyDocument", document),
+        ("Url", "https://new.example"),
+        ("Tags.member.1.Key", "team"),
+    ];
+    for kind in ["User", "Role", "Policy", "OpenIDConnectProvider"] {
+        let action = Action::find("iam", &format!("Create{kind}")).unwrap();
+        let is_allowed = |also: &str, params| {
+            let statements =
+                json!([{"Effect": "Allow", "Action": ["iam:Create*", also], "Resource": "*"}]);
+            with_statements(&f, statements)
+                .iam(&ann, action, params)
+                .is_ok()
+        };
+        assert!(is_allowed("iam:Get*", &params[..6]));
+        assert!(!is_allowed("iam:Get*", &params));
+        assert!(is_allowed(&format!("iam:Tag{kind}"), &params));
+    }
+}
+
+#[test]
 fn a_deny_on_tagging_covers_the_tags_of_a_new_user() {
     let mut f = Fixture::new();
     let ann = caller(&mut f);

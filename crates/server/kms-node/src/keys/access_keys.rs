@@ -8,7 +8,7 @@ use kms_crypto::{
 };
 use kms_engine::{entropy::OsEntropy, group::Group, keyring::RegionKeyRing};
 use kms_ops::{Env, KeyRing, Settings, iam};
-use kms_state::{Outcome, Position, Proposal, State};
+use kms_state::{Outcome, Position, Proposal, State, iam::Role};
 use std::{sync::Arc, time::Duration};
 
 use zeroize::Zeroizing;
@@ -26,6 +26,7 @@ const ATTEMPTS: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(100);
 /// With fewer days an operator has to look why the identity home does not renew access keys.
 const ALARM_DAYS: u32 = 60;
+const MAX_NAMED_ROLES: usize = 8;
 
 /// What the identity home seals access keys with.
 pub(crate) struct AccessKeys {
@@ -181,7 +182,7 @@ impl AccessKeys {
         unusable.map(|secret| secret.id.clone()).collect()
     }
 
-    /// Returns the alarms that a change of the identity home can cause.
+    /// Returns the alarms about identities.
     pub(crate) fn alarms(&self, state: &State) -> Vec<String> {
         let mut alarms = Vec::new();
         let undone = state.describe_undone_identities();
@@ -197,6 +198,17 @@ impl AccessKeys {
                 "this Region cannot verify access key {example} and {} others. If this lasts, repeat \
                  `meridian region promote` with --kit, or replace them",
                 others.len()
+            ));
+        }
+        let mut open_roles = iam::roles_open_to_any_tenant(state);
+        let named = Vec::from_iter(open_roles.by_ref().take(MAX_NAMED_ROLES).map(Role::arn));
+        if !named.is_empty() {
+            alarms.push(format!(
+                "any customer of a shared OIDC provider, such as any GitHub repository, can assume \
+                 these roles: {}{}. Add a condition that names yours, usually on the token's `sub`, \
+                 with `aws iam update-assume-role-policy`",
+                named.join(", "),
+                open_roles.next().map_or("", |_| " and more")
             ));
         }
         alarms.extend(self.file_alarms(state));

@@ -267,3 +267,49 @@ fn the_session_has_the_tags_and_the_subject_of_its_token() {
         assert_eq!(f.may_encrypt(&session, &key), allowed, "{name} = {value}");
     }
 }
+
+#[test]
+fn a_role_that_any_repository_could_assume_is_refused_and_a_stored_one_is_found() {
+    const GITHUB: &str = "token.actions.githubusercontent.com";
+    let mut f = Fixture::new();
+    let url = format!("https://{GITHUB}");
+    let provider = [("Url", &*url), ("ClientIDList.member.1", AUDIENCE)];
+    f.iam(&root(), Action::CreateOpenIDConnectProvider, &provider)
+        .unwrap();
+    let document = |principal: Value, claim: &str| {
+        let statement = json!({"Effect": "Allow", "Principal": principal, "Action": "sts:*",
+            "Condition": {"StringEquals": {format!("{GITHUB}:{claim}"): "value"}}});
+        json!({ "Statement": statement }).to_string()
+    };
+    let github = || json!({"Federated": format!("arn:aws:iam::{OWN}:oidc-provider/{GITHUB}")});
+    let put = |f: &mut Fixture, action, document: &str| {
+        let member = match action {
+            Action::CreateRole => "AssumeRolePolicyDocument",
+            _ => "PolicyDocument",
+        };
+        f.iam(&root(), action, &[("RoleName", "ci"), (member, document)])
+    };
+    for action in [Action::CreateRole, Action::UpdateAssumeRolePolicy] {
+        for principal in [github(), json!({"AWS": "*"})] {
+            let refused = put(&mut f, action, &document(principal, "aud"));
+            assert!(matches!(refused, Err(IamError::MalformedPolicyDocument(_))));
+        }
+        put(&mut f, action, &document(github(), "sub")).unwrap();
+    }
+    assert_eq!(iam::roles_open_to_any_tenant(&f.state).count(), 0);
+
+    let mut role = f
+        .state
+        .identity()
+        .role(account_id(OWN), "ci")
+        .unwrap()
+        .clone();
+    role.trust_policy = kms_state::TrustPolicy::new(document(github(), "aud"), Default::default());
+    f.run(Command::ChangeIdentity(Box::new(
+        kms_state::IdentityChange {
+            puts: vec![kms_state::IdentityRecord::Role(role)],
+            ..Default::default()
+        },
+    )));
+    assert_eq!(iam::roles_open_to_any_tenant(&f.state).count(), 1);
+}
