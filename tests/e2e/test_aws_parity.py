@@ -1,6 +1,7 @@
 """Responses of IAM, STS and KMS that scripts written for AWS rely on, and `meridian twin` as one such client."""
 
 import base64
+import functools
 import json
 import pathlib
 import time
@@ -210,6 +211,35 @@ def test_a_replica_can_be_managed_as_soon_as_replicate_key_returns(pair: Cluster
             assert request(key)
     finally:
         pair.local("heal")
+
+
+def test_update_primary_region_fails_while_the_replica_is_silent(binary: pathlib.Path, tmp_path: pathlib.Path) -> None:
+    for cluster in serve(Cluster(tmp_path / "data", (HOME, SECOND), witness=True)):
+        key, kms = multi_region_key(cluster, HOME, SECOND), identities.kms(cluster, HOME)
+        move = functools.partial(kms.update_primary_region, KeyId=key, PrimaryRegion=SECOND)
+        cluster.local("partition", HOME, SECOND)
+        refused(move, "DependencyTimeoutException")
+        assert kms.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] == "Enabled"
+        cluster.local("heal")
+        cluster.settle()
+        move()
+        wait_primary(kms, key, SECOND)
+
+
+def test_a_role_for_every_github_repository_is_refused(iam: Any) -> None:
+    github = "token.actions.githubusercontent.com"
+    made = iam.create_open_id_connect_provider(Url=f"https://{github}", ClientIDList=["sts.amazonaws.com"])
+
+    def create(claim: str, value: str) -> None:
+        condition = {"StringLike": {f"{github}:{claim}": value}}
+        principal = {"Federated": made["OpenIDConnectProviderArn"]}
+        text = trust(principal, Action="sts:AssumeRoleWithWebIdentity", Condition=condition)
+        iam.create_role(RoleName="github", AssumeRolePolicyDocument=text)
+
+    assert f"{github}:sub" in str(refused(lambda: create("aud", "sts.amazonaws.com"), "MalformedPolicyDocument"))
+    create("sub", "repo:octo/app:*")
+    iam.delete_role(RoleName="github")
+    iam.delete_open_id_connect_provider(OpenIDConnectProviderArn=made["OpenIDConnectProviderArn"])
 
 
 def test_update_primary_region_needs_permission_on_the_replica(pair: Cluster, iam: Any, sts: Any) -> None:

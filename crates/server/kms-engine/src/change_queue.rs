@@ -1,8 +1,9 @@
-//! Lets the changes of one key wait in order (rule 2), where they would otherwise race.
+//! Lets the changes of one key (rule 2), or of one account's IAM records, wait in order where they
+//! would otherwise race.
 
 use kms_raft::Applied;
-use kms_state::{State, encode};
-use kms_types::{KeyId, RecordVersion, Region};
+use kms_state::{Register, State, encode};
+use kms_types::{RecordVersion, Region};
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,6 +15,8 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, watch},
     time::{Instant, sleep, sleep_until, timeout},
 };
+
+use crate::group::key_turns::Contended;
 
 /// A key makes no progress if it waits this long for other Regions.
 const STALL: Duration = Duration::from_secs(3);
@@ -56,7 +59,7 @@ impl ChangeKind {
 /// One fair semaphore for each key that is being changed.
 pub(crate) struct ChangeQueues {
     applied: watch::Receiver<Arc<Applied>>,
-    queues: Mutex<BTreeMap<(KeyId, ChangeKind), Weak<Queue>>>,
+    queues: Mutex<BTreeMap<(Contended, ChangeKind), Weak<Queue>>>,
 }
 
 /// Each ticket holds one reference, so their count is the length of the queue.
@@ -68,7 +71,7 @@ struct Queue {
 
 /// A call's place in a queue, which it leaves when this is dropped.
 pub(crate) struct Ticket {
-    key: KeyId,
+    target: Contended,
     kind: ChangeKind,
     queue: Arc<Queue>,
     turn: Option<OwnedSemaphorePermit>,
@@ -83,11 +86,11 @@ impl ChangeQueues {
     }
 
     /// The ticket has the turn at once if no other call has it.
-    pub(crate) fn join(&self, key: KeyId, kind: ChangeKind) -> Result<Ticket, WaitError> {
+    pub(crate) fn join(&self, target: Contended, kind: ChangeKind) -> Result<Ticket, WaitError> {
         let mut queues = self.queues.lock();
         queues.retain(|_, queue| queue.strong_count() > 0);
         let queue = queues
-            .get(&(key, kind))
+            .get(&(target, kind))
             .and_then(Weak::upgrade)
             .filter(|queue| !queue.turn.is_closed())
             .unwrap_or_else(|| {
@@ -100,9 +103,9 @@ impl ChangeQueues {
         if Arc::strong_count(&queue) > kind.max_calls() {
             return Err(WaitError::Crowded);
         }
-        queues.insert((key, kind), Arc::downgrade(&queue));
+        queues.insert((target, kind), Arc::downgrade(&queue));
         Ok(Ticket {
-            key,
+            target,
             kind,
             turn: queue.turn.clone().try_acquire_owned().ok(),
             queue,
@@ -186,12 +189,20 @@ impl Ticket {
     }
 
     fn version(&self, state: &State) -> Option<RecordVersion> {
-        state.committed(&self.key).map(|it| it.version.clone())
+        Some(self.register(state)?.committed.as_ref()?.version.clone())
+    }
+
+    fn register<'a>(&self, state: &'a State) -> Option<&'a Arc<Register>> {
+        match &self.target {
+            Contended::Key(key) => state.register(key),
+            Contended::Identities(_) => None,
+        }
     }
 
     async fn wait_for_large_joins(&self) {
         let overdue = || self.queue.overdue.lock();
-        let record = self.applied.borrow().state.committed(&self.key).cloned();
+        let record =
+            (self.register(&self.applied.borrow().state)).and_then(|it| it.committed.clone());
         let awaited = &self.joining(&self.applied.borrow().state) - &overdue();
         if awaited.is_empty() || encode(&record).len() <= LARGE_RECORD_BYTES {
             return;
@@ -203,7 +214,10 @@ impl Ticket {
     }
 
     fn joining(&self, state: &State) -> BTreeSet<Region> {
-        let record = state.committed(&self.key).into_iter();
+        let record = self
+            .register(state)
+            .into_iter()
+            .flat_map(|it| &it.committed);
         record
             .flat_map(|it| it.joining_members())
             .cloned()
@@ -211,8 +225,6 @@ impl Ticket {
     }
 
     fn has_outstanding(&self, state: &State) -> bool {
-        state
-            .register(&self.key)
-            .is_some_and(|it| it.has_outstanding())
+        self.register(state).is_some_and(|it| it.has_outstanding())
     }
 }

@@ -17,7 +17,10 @@ use tokio::time::Instant;
 use crate::{
     change_queue::{ChangeKind, ChangeQueues, Ticket, WaitError},
     entropy::OsEntropy,
-    group::{Committed, Group, ProposeError, key_turns::RegionalChange},
+    group::{
+        Committed, Group, ProposeError,
+        key_turns::{Contended, RegionalChange},
+    },
     heavy::{GivenUp, HeavyPool},
     keyring::RegionKeyRing,
     request_trace::RequestTrace,
@@ -142,7 +145,7 @@ impl Decider {
             },
             _ => Error::TooManyChanges,
         };
-        let join = |key, kind| self.queues.join(key, kind).map_err(gave_up);
+        let join = |key, kind| self.queues.join(Contended::Key(key), kind).map_err(gave_up);
         let ticket = shared.as_ref().map(|arn| join(arn.key, ChangeKind::Shared));
         // A new call must not overtake those that wait, and make each of them stale in its turn.
         let ticket = ticket.or_else(|| Some(join(conflicting_key(&decision)?, ChangeKind::Local)));
@@ -222,29 +225,36 @@ impl Decider {
         admitted: State,
         audit: &mut (dyn ChangeRecorder<iam::Answer> + '_),
     ) -> Result<(iam::Answer, Option<Epoch>), IamError> {
-        let mut admitted = Some(admitted);
-        for _ in 0..ATTEMPTS {
-            let view = match admitted.take() {
-                Some(view) => view,
-                None => self.view().await?,
-            };
-            match self.prepare_iam(call, &view)? {
+        let mut view = admitted;
+        let mut ticket = None;
+        // The ticket's deadline ends the loop. A node that loses a race gets a turn from the leader.
+        loop {
+            let pending = match self.prepare_iam(call, &view)? {
                 IamDecision::Answer(answer) => return Ok((answer, None)),
-                IamDecision::Propose(pending) => {
-                    let proposal = pending.proposal.clone();
-                    let committed = self.commit(proposal, pending.answer(), Some(audit)).await;
-                    let outcome = committed.map_err(IamError::Internal)?.outcome;
-                    if let Some(answer) = pending.respond(&outcome)? {
-                        let epoch = view.identity_record().map(|it| it.version.epoch.clone());
-                        return Ok((answer, epoch));
-                    }
-                    tracing::debug!("re-evaluating the request");
+                IamDecision::Propose(pending) => pending,
+            };
+            let ticket = match &mut ticket {
+                Some(ticket) => ticket,
+                None => {
+                    let target = Contended::Identities(call.caller.account());
+                    let joined = self.queues.join(target, ChangeKind::Local);
+                    ticket.insert(joined.map_err(|_| IamError::Throttled)?)
                 }
+            };
+            if ticket.has_turn() {
+                let proposal = pending.proposal.clone();
+                let committed = self.commit(proposal, pending.answer(), Some(audit)).await;
+                let outcome = committed.map_err(IamError::Internal)?.outcome;
+                if let Some(answer) = pending.respond(&outcome)? {
+                    let epoch = view.identity_record().map(|it| it.version.epoch.clone());
+                    return Ok((answer, epoch));
+                }
+                tracing::debug!("re-evaluating the request");
             }
+            let turn = ticket.wait_for_turn().await;
+            turn.map_err(|_| IamError::Throttled)?;
+            view = self.view().await.inspect_err(|_| ticket.dissolve_queue())?;
         }
-        Err(IamError::Internal(
-            "the identity records kept changing while the request was evaluated; retry",
-        ))
     }
 
     fn prepare_iam(&self, call: &IamCall, view: &State) -> Result<IamDecision, IamError> {
@@ -342,7 +352,7 @@ impl Decider {
         decision
     }
 
-    /// A Region that does not answer has no say: the change may be what its loss is met with.
+    /// Only that Region knows its key policy, so without its response the change is not made.
     async fn ask_elsewhere(&self, copy: Option<&Elsewhere>) -> Result<(), Error> {
         let Some(copy) = copy else { return Ok(()) };
         let query = KeyQuery {
@@ -351,7 +361,10 @@ impl Decider {
             caller: Some(copy.caller.clone().into()),
         };
         let Some(report) = self.group.query_key(&query).await else {
-            return Ok(());
+            return Err(Error::DependencyTimeout {
+                arn: copy.arn.clone(),
+                version: None,
+            });
         };
         copy.check_permission(report.denial)?;
         copy.check(report.state)
@@ -435,7 +448,10 @@ fn conflicting_key(decision: &Result<Decision, Error>) -> Option<KeyId> {
         return None;
     };
     let change = RegionalChange::of(&pending.proposal)?;
-    change.is_conflicting.then_some(change.key)
+    match change.target {
+        Contended::Key(key) if change.is_conflicting => Some(key),
+        _ => None,
+    }
 }
 
 fn prepare(

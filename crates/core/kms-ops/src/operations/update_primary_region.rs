@@ -35,8 +35,8 @@ pub struct Request {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response;
 
-/// A Deny on the replica in the caller's own policies is checked here, so that it holds even if the
-/// successor does not respond. The successor evaluates the rest ([`crate::successor`]).
+/// A Deny on the replica in the caller's own policies is checked here, because the successor's copy
+/// of them may lag (B1). The successor evaluates the rest ([`crate::successor`]).
 pub(crate) fn decide(
     context: &DecisionContext<'_>,
     request: &Request,

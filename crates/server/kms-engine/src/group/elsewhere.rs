@@ -1,6 +1,4 @@
 //! Queries about another Region's copy of a key, which go through the leader.
-//!
-//! No invariant depends on them, and without a response a request continues.
 
 use bytes::Bytes;
 use kms_transport::{KeyQuery, KeyReport};
@@ -10,8 +8,8 @@ use tokio::{sync::oneshot, time::timeout};
 
 use super::{Group, GroupParts, leader::Leader};
 
-/// Messages between Regions get lost.
-const ATTEMPTS: u32 = 3;
+/// Messages between Regions get lost, and the request fails without a response.
+const ATTEMPTS: u32 = 8;
 /// A new replica's Region needs two round trips to fetch the record and respond.
 const ARRIVAL_ATTEMPTS: u32 = 5;
 /// Two messages between Regions, and two calls within this one.
@@ -36,7 +34,7 @@ pub struct KeyStateQuestion {
 }
 
 impl Group {
-    /// Returns `None` if the Region does not respond within about a second.
+    /// Returns `None` if the Region does not respond within about three seconds.
     pub async fn query_key(&self, query: &KeyQuery) -> Option<KeyReport> {
         self.query_key_repeatedly(query, ATTEMPTS).await
     }

@@ -1,11 +1,12 @@
-//! Lets the nodes of a Region take turns at changing a contended key (rule 2).
+//! Lets the nodes of a Region take turns at changing a contended key (rule 2), or the IAM records
+//! of an account.
 //!
 //! A change is refused if its key has changed since it was authorized (B2). A follower needs longer
 //! than the leader to propose it again, and so would lose every race. Turns only delay proposals,
 //! so nothing breaks if they expire, or are lost with the leadership.
 
 use kms_state::{Command, Origin, Proposal};
-use kms_types::{KeyId, NodeId};
+use kms_types::{AccountId, KeyId, NodeId};
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
@@ -21,10 +22,18 @@ const MAX_TURN: Duration = Duration::from_millis(500);
 /// A node, and whether its change makes others stale.
 type Contender = (NodeId, bool);
 
-/// A caller's change of this Region's copy of a key.
+/// What concurrent changes compete for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Contended {
+    Key(KeyId),
+    /// All of an account's records share one queue, because one change can write several.
+    Identities(AccountId),
+}
+
+/// A caller's change of this Region's copy of a key, or of IAM records.
 #[derive(Clone, Copy)]
 pub(crate) struct RegionalChange {
-    pub(crate) key: KeyId,
+    pub(crate) target: Contended,
     node: NodeId,
     /// Whether it makes other changes stale. If not, it need not wait for them.
     pub(crate) is_conflicting: bool,
@@ -37,7 +46,7 @@ impl RegionalChange {
     }
 
     pub(crate) fn of(proposal: &Proposal) -> Option<Self> {
-        let Origin::Caller { node, .. } = proposal.origin else {
+        let Origin::Caller { node, author, .. } = &proposal.origin else {
             return None;
         };
         let command = match &proposal.command {
@@ -55,9 +64,13 @@ impl RegionalChange {
             | Command::DeleteAlias { .. } => false,
             _ => true,
         };
+        let target = match command {
+            Command::ChangeIdentity(_) => Contended::Identities(author.account),
+            _ => Contended::Key(proposal.expect?.key),
+        };
         Some(Self {
-            key: proposal.expect?.key,
-            node,
+            target,
+            node: *node,
             is_conflicting,
         })
     }
@@ -65,7 +78,7 @@ impl RegionalChange {
 
 /// The leader's queues. A key has one only after a conflict.
 #[derive(Default)]
-pub(super) struct KeyTurns(watch::Sender<BTreeMap<KeyId, NodeQueue>>);
+pub(super) struct KeyTurns(watch::Sender<BTreeMap<Contended, NodeQueue>>);
 
 impl KeyTurns {
     /// Returns once no other node has the turn.
@@ -79,7 +92,7 @@ impl KeyTurns {
             // Nobody needs to be woken: all waiters have the same timeout.
             self.0.send_if_modified(|queues| {
                 queues.retain(|_, queue| queue.drop_expired());
-                if let Some(queue) = queues.get_mut(&change.key) {
+                if let Some(queue) = queues.get_mut(&change.target) {
                     queue.join(change.contender());
                     blocked_until =
                         (!queue.has_turn(change.contender())).then_some(queue.turn_ends);
@@ -98,7 +111,7 @@ impl KeyTurns {
         self.0.send_modify(|queues| {
             queues.retain(|_, queue| queue.drop_expired());
             queues
-                .entry(change.key)
+                .entry(change.target)
                 .or_insert_with(NodeQueue::new)
                 .join(change.contender());
         });
@@ -108,7 +121,7 @@ impl KeyTurns {
     pub(super) fn finish(&self, change: RegionalChange) {
         self.0.send_if_modified(|queues| {
             let queue = queues
-                .get_mut(&change.key)
+                .get_mut(&change.target)
                 .filter(|queue| queue.has_turn(change.contender()));
             queue.map(|queue| queue.advance(Instant::now())).is_some()
         });
@@ -163,7 +176,7 @@ mod tests {
     fn change(key: u8, node: NodeId) -> RegionalChange {
         let key = KeyId::from_random(kms_types::KeyIdKind::SingleRegion, [key; 16]);
         RegionalChange {
-            key,
+            target: Contended::Key(key),
             node,
             is_conflicting: true,
         }

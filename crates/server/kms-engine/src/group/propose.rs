@@ -160,7 +160,7 @@ impl Group {
         }
     }
 
-    /// Writes as the leader, after the nodes that have lost a race for the same key.
+    /// Writes as the leader, after the nodes that have lost a race for the same key or account.
     pub(super) async fn write_in_turn(&self, proposal: Proposal, limit: Duration) -> ForwardAnswer {
         let Some(change) = RegionalChange::of(&proposal) else {
             return self.core.write_here(proposal, limit).await;
@@ -170,7 +170,7 @@ impl Group {
         let answer = self.core.write_here(proposal, limit).await;
         match answer {
             ForwardAnswer::Committed {
-                outcome: Outcome::Refused(Refusal::Stale(_)),
+                outcome: Outcome::Refused(Refusal::Stale(_) | Refusal::IdentityMoved),
                 ..
             } => self.key_turns.reserve(change),
             _ => self.key_turns.finish(change),

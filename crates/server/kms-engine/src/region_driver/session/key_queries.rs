@@ -27,15 +27,12 @@ impl Session {
             caller,
         } = question.query.clone();
         if let Some(caller) = caller {
-            let message = match self.can_authorize(&region) {
-                true => Message::AskSuccessor {
-                    key,
-                    caller: caller.into(),
-                },
-                false => Message::AskKeyState { key },
-            };
-            self.outbox
-                .send(&self.view(), &region, &message, &Attachments::default());
+            if self.can_authorize(&region) {
+                let caller = caller.into();
+                let message = Message::AskSuccessor { key, caller };
+                self.outbox
+                    .send(&self.view(), &region, &message, &Attachments::default());
+            }
         } else if self.is_silent(&region) {
             // Dropping the question ends the wait, so an outage does not slow down ReplicateKey.
             return;
@@ -75,10 +72,8 @@ impl Session {
         report: KeyReport,
     ) {
         // The reply to another query must not pass for this caller's permission.
-        let can_authorize = self.can_authorize(from);
         let is_answered = |KeyStateQuestion { query, .. }: &mut KeyStateQuestion| {
-            let expected = query.caller.as_deref().filter(|_| can_authorize);
-            query.region == *from && query.key == key && expected == caller
+            query.region == *from && query.key == key && query.caller.as_deref() == caller
         };
         for question in self.key_state_questions.extract_if(.., is_answered) {
             // The request may have stopped waiting.

@@ -13,6 +13,7 @@ use crate::change_queue::{
     ChangeKind::{Local, Shared},
     ChangeQueues, WaitError,
 };
+use crate::group::key_turns::Contended;
 
 fn with_a_key() -> (Deployment, ChangeQueues) {
     let world = Deployment::new(&["a", "b", "w"]);
@@ -38,7 +39,7 @@ async fn race(calls: usize, round_trip_ms: u64) -> (Vec<usize>, Vec<WaitError>) 
     let order = RefCell::new(Vec::new());
     let results = join_all((0..calls).map(async |call| {
         sleep(Duration::from_millis(call as u64)).await;
-        let mut ticket = queues.join(key_id(1), Shared)?;
+        let mut ticket = queues.join(Contended::Key(key_id(1)), Shared)?;
         ticket.wait_for_turn().await?;
         change(&world, round_trip_ms).await;
         order.borrow_mut().push(call);
@@ -68,9 +69,9 @@ async fn all_calls_give_up_on_a_key_without_progress() {
 async fn an_outstanding_record_holds_up_neither_local_changes_nor_other_keys() {
     let (world, queues) = with_a_key();
     world.replicate("a", "b", key_id(1));
-    let mut shared = queues.join(key_id(1), Shared).unwrap();
+    let mut shared = queues.join(Contended::Key(key_id(1)), Shared).unwrap();
     for (key, kind) in [(1, Local), (2, Shared)] {
-        let mut ticket = queues.join(key_id(key), kind).unwrap();
+        let mut ticket = queues.join(Contended::Key(key_id(key)), kind).unwrap();
         assert_eq!(ticket.wait_for_turn().now_or_never(), Some(Ok(())));
     }
     assert_eq!(shared.wait_for_turn().await, Err(WaitError::Stalled));
@@ -79,7 +80,8 @@ async fn an_outstanding_record_holds_up_neither_local_changes_nor_other_keys() {
 #[tokio::test(start_paused = true)]
 async fn a_call_that_waits_for_a_member_lets_the_next_one_pass() {
     let (world, queues) = with_a_key();
-    let [mut first, mut second] = [(); 2].map(|()| queues.join(key_id(1), Shared).unwrap());
+    let [mut first, mut second] =
+        [(); 2].map(|()| queues.join(Contended::Key(key_id(1)), Shared).unwrap());
     assert!(first.has_turn() && !second.has_turn());
     let view = world.state("a");
     let (waited, ()) = tokio::join!(first.wait_beyond(&view), async {
@@ -92,7 +94,8 @@ async fn a_call_that_waits_for_a_member_lets_the_next_one_pass() {
 #[tokio::test(start_paused = true)]
 async fn a_slow_call_in_front_is_not_blamed_on_other_regions() {
     let (_world, queues) = with_a_key();
-    let [_first, mut second] = [(); 2].map(|()| queues.join(key_id(1), Shared).unwrap());
+    let [_first, mut second] =
+        [(); 2].map(|()| queues.join(Contended::Key(key_id(1)), Shared).unwrap());
     assert_eq!(second.wait_for_turn().await, Err(WaitError::Crowded));
 }
 
@@ -108,10 +111,10 @@ async fn a_large_joining_member_goes_first_but_blocks_nobody() {
     let base = world.committed("a", key_id(1)).unwrap();
     let records = vec![base.replicate(region("b"), seed).unwrap()];
     world.site("a").log.run(Command::CommitRecords { records });
-    let mut ticket = queues.join(key_id(1), Shared).unwrap();
+    let mut ticket = queues.join(Contended::Key(key_id(1)), Shared).unwrap();
     assert_eq!(ticket.wait_for_turn().now_or_never(), None);
     assert_eq!(ticket.wait_for_turn().await, Ok(()));
-    let mut next = queues.join(key_id(1), Shared).unwrap();
+    let mut next = queues.join(Contended::Key(key_id(1)), Shared).unwrap();
     drop(ticket);
     assert_eq!(next.wait_for_turn().now_or_never(), Some(Ok(())));
 }
@@ -119,7 +122,7 @@ async fn a_large_joining_member_goes_first_but_blocks_nobody() {
 #[tokio::test(start_paused = true)]
 async fn a_dissolved_queue_frees_its_calls_and_later_ones_wait_in_a_new_one() {
     let (_world, queues) = with_a_key();
-    let join = |()| queues.join(key_id(1), Local).unwrap();
+    let join = |()| queues.join(Contended::Key(key_id(1)), Local).unwrap();
     let [first, mut second] = [(); 2].map(join);
     first.dissolve_queue();
     assert_eq!(second.wait_for_turn().now_or_never(), Some(Ok(())));
