@@ -21,7 +21,13 @@ def run(site, draw, jobs):
     named = os.environ.get("MERIDIAN_TEST_JOBS", "").split()
     operator.do(named or jobs)
     print(checked := operator.judge.checked + operator.revocations.tried)
-    rules = [*REFUSALS, "replaced secret", "a missed node leads", "promoted a Region that was behind", "alarmed loss"]
+    rules = [
+        *REFUSALS,
+        "replaced secret",
+        "a missed node leads",
+        "promoted a Region that was behind",
+        "repeated revocation",
+    ]
     assert named or all(checked[rule] for rule in [*rules, "open theft"])
     return checked
 

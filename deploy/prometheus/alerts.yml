@@ -185,7 +185,7 @@ groups:
         labels: {severity: ticket}
         annotations: {summary: "Messages that claim to be from a Region are rejected. Possible causes: an old disk, a wrong key, or an attacker."}
       - alert: MeridianProtocolAlarm
-        expr: increase(meridian_region_alarms_total[10m]) > 0
+        expr: increase(meridian_region_alarms_total[10m]) > 0 or meridian_region_alarms_unacknowledged > 0
         labels: {severity: ticket}
         annotations: {summary: "Cross-Region replication raised an alarm. Search the log for \"alarm of the Region protocol\"."}
       - alert: MeridianClocksDisagree

@@ -35,6 +35,7 @@ WELL = {
     "meridian_region_rotation_wait_seconds": "0+0",
     'meridian_region_peer_messages_refused_total{reason="removed"}': "7+0",
     "meridian_region_alarms_total": "1+0",
+    "meridian_region_alarms_unacknowledged": "0+0",
     "meridian_region_time_held_back_seconds": "3+0",
     "meridian_region_directory_proposed": "0+0",
     "meridian_access_key_days_left": "88+0",

@@ -1,5 +1,6 @@
 """One Region's clock is ahead of another's."""
 
+import itertools
 import json
 import random
 import subprocess
@@ -8,8 +9,8 @@ from datetime import datetime
 
 import pytest
 
-from harness import settings
-from harness.clients import gateway, multi_region_key, rotate
+from harness import identities, settings
+from harness.clients import gateway, multi_region_key, refused, rotate
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 from harness.guest import views
@@ -120,3 +121,37 @@ def test_a_new_watcher_alerts_after_a_clock_was_set_back(own_cluster, tmp_path):
     with Watcher(own_cluster, tmp_path, "--rules", rules) as watcher:
         request = gateway(own_cluster, FAST).generate_random(NumberOfBytes=1)["ResponseMetadata"]["RequestId"]
         wait_until(lambda: request in str(watcher.alerts()), "the alert", 30)
+
+
+def test_after_a_correction_new_sessions_work_everywhere_and_expired_ones_do_not(own_cluster):
+    cluster, regions = own_cluster, (SLOW, FAST)
+    identities.iam(cluster).create_user(UserName="ann")
+    ann = identities.keys_of(identities.iam(cluster).create_access_key(UserName="ann"))
+
+    def issue():
+        made = [identities.sts(cluster, at, ann).get_session_token(DurationSeconds=900) for at in regions]
+        return [identities.session_of(response) for response in made]
+
+    def call(region, session):
+        return identities.sts(cluster, region, session).get_caller_identity
+
+    def alarms():
+        return {region: " ".join(view["alarms"]) for region, view in views(cluster).items()}
+
+    cluster.settle()
+    old = issue()
+    set_clock(cluster, FAST, 3_000)
+    wait_until(lambda: f"{FAST} are 50 min ahead of" in alarms()[SLOW], "the other Region has an alarm")
+    wait_until(lambda: f"{SLOW} are 50 min behind" in alarms()[FAST], "the Region itself has an alarm")
+    set_clock(cluster, FAST, 0)
+    new = issue()
+    for session in old:
+        refused(call(FAST, session), "ExpiredToken")
+    for step in ("1s", "14m"):
+        cluster.advance_clock(step)
+        for region, session in itertools.product(regions, new):
+            call(region, session)()
+    cluster.advance_clock("1m")
+    for region, session in itertools.product(regions, new):
+        refused(call(region, session), "ExpiredToken")
+    wait_until(lambda: "the clocks of" not in str(alarms()), "the alarms end")

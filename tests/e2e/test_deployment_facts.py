@@ -187,9 +187,8 @@ def test_a_former_home_keeps_its_deletions_and_follows_the_new_root_secret(site)
     until("ok", site.kms(EAST).list_keys)
     assert outcome(site.kms(EAST, old).list_keys) == "InvalidSignatureException"
     assert outcome(site.kms(EAST, deleted).list_keys) == UNKNOWN_CLIENT
-    assert all(text in site.alarms() for text in (deleted[0], name, "has another secret"))
-    site.client("iam", WEST).delete_access_key(UserName=name, AccessKeyId=deleted[0])
-    site.client("iam", WEST).delete_user_policy(UserName=name, PolicyName="kms")
+    assert "has another secret" in site.alarms()
+    until(UNKNOWN_CLIENT, site.kms(WEST, deleted).list_keys)
     wait_until(lambda: "never received" not in site.alarms(), "the alarm ends")
 
 

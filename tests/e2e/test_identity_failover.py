@@ -1,18 +1,22 @@
 """IAM revocations survive a promotion, and a failback returns exactly what the promotion took."""
 
-import json
-
 import pytest
 
 from harness import settled
 from harness.cluster import wait_until
 from harness.production import EAST, SOUTH, WEST, WITNESS, Production, outcome, until
+from harness.revocations import REFUSALS, Revocations
 
 THREE = {EAST: 1, WEST: 1, SOUTH: 1}
 
 
 def replication(response):
     return response["ResponseMetadata"]["HTTPHeaders"]["x-meridian-replication"]
+
+
+def tag(iam, user, value):
+    """A tag can give access, so no home repeats a lost one."""
+    return iam.tag_user(UserName=user, Tags=[{"Key": "team", "Value": value}])
 
 
 def primary(site, key, region):
@@ -141,6 +145,7 @@ def test_a_deposed_home_is_not_named_and_its_lost_change_is_an_alarm_until_it_is
     key, (user, access_key) = site.create_key(EAST, WEST), site.create_user(EAST)
     site.run("region", "isolate", EAST)
     assert replication(site.client("iam", EAST).delete_user_policy(UserName=user, PolicyName="kms")) == "unconfirmed"
+    tag(site.client("iam", EAST), user, "lost")
     site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
     site.client("iam", WEST).tag_user(UserName=user, Tags=[{"Key": "before", "Value": "the return"}])
     failback = ["region", "failback", "--to", EAST, "--kit", site.kit]
@@ -154,9 +159,9 @@ def test_a_deposed_home_is_not_named_and_its_lost_change_is_an_alarm_until_it_is
     assert f"The identity home is {EAST}" in done.stdout and user in done.stderr
     iam = site.client("iam", EAST)
     iam.tag_user(UserName=user, Tags=[{"Key": "after", "Value": "the return"}])
-    assert outcome(site.kms(EAST, access_key).list_keys) == "ok"
-    assert "(inline policy kms)" in str(site.view(EAST)["alarms"])
-    iam.delete_user_policy(UserName=user, PolicyName="kms")
+    until("AccessDeniedException", site.kms(EAST, access_key).list_keys)
+    assert "(tag team)" in str(site.view(EAST)["alarms"])
+    tag(iam, user, "lost")
     assert "never received" not in str(site.view(EAST)["alarms"])
 
 
@@ -173,18 +178,17 @@ def test_a_recovery_names_a_lost_revocation_although_the_new_home_has_changed_th
         assert "never received its last change (inline policy kms)" in " ".join(plan.stdout.split())
 
 
-def test_another_edit_of_a_lost_policy_keeps_the_alarm_until_the_loss_is_accepted(site):
+def test_another_edit_of_a_lost_tag_keeps_the_alarm_until_the_loss_is_accepted(site):
     (ann, _), (bob, _) = site.create_user(EAST), site.create_user(EAST)
     site.run("region", "isolate", EAST)
     for user in (ann, bob):
-        site.client("iam", EAST).delete_user_policy(UserName=user, PolicyName="kms")
+        tag(site.client("iam", EAST), user, "lost")
     site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
     site.run("region", "return", EAST)
     wait_until(lambda: len(site.view(EAST)["identity"]["lost_changes"]) == 2, "both are named")
     iam = site.client("iam", WEST)
-    statement = {"Effect": "Allow", "Action": ["kms:*", "sts:*"], "Resource": "*"}
-    iam.put_user_policy(UserName=ann, PolicyName="kms", PolicyDocument=json.dumps({"Statement": statement}))
-    iam.delete_user_policy(UserName=bob, PolicyName="kms")
+    tag(iam, ann, "another")
+    tag(iam, bob, "lost")
     site.create_user(WEST)
 
     accept = ["region", "accept-iam-loss", "--in", EAST]
@@ -196,10 +200,53 @@ def test_another_edit_of_a_lost_policy_keeps_the_alarm_until_the_loss_is_accepte
     assert "no lost IAM change" in site.run(*accept).stdout
 
 
+def test_the_revocations_of_a_returning_home_are_repeated_unless_they_conflict(site):
+    revocations = Revocations(site)
+    users = {how: site.create_user(EAST) for how in REFUSALS}
+    kept, kept_key = site.create_user(EAST)
+    site.run("region", "isolate", EAST)
+    for how, user in users.items():
+        revocations.revoke(EAST, user, how)
+    status = {"UserName": kept, "AccessKeyId": kept_key[0]}
+    site.client("iam", EAST).update_access_key(**status, Status="Inactive")
+    site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
+    site.client("iam", WEST).update_access_key(**status, Status="Active")
+    site.run("region", "return", EAST)
+
+    for revoked in revocations.all:
+        until(revoked.refusal, site.kms(WEST, revoked.credential).list_keys)
+    revocations.check(WEST)
+    assert site.view(EAST)["identity"]["lost_changes"] == [f"access key {kept_key[0]} (status)"]
+    assert outcome(site.kms(WEST, kept_key).list_keys) == "ok"
+
+
+def test_of_two_regions_one_alone_calls_no_change_safe(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1, WEST: 1}, scheduled_backups=False) as site:
+        iam, (user, access_key) = site.client("iam", EAST), site.create_user(EAST)
+        wait_until(lambda: replication(tag(iam, user, "a")) == "safe", "a change is safe")
+        site.kill(WEST)
+        assert replication(iam.delete_access_key(UserName=user, AccessKeyId=access_key[0])) == "unconfirmed"
+
+
+def test_the_alarm_of_an_unsafe_promotion_lasts_until_it_is_acknowledged(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1, WEST: 1}, scheduled_backups=False) as site:
+        key = site.create_key(EAST, WEST)
+        site.kill(EAST)
+        site.run("key", "promote", key, "--in", WEST, "--unsafe", "--confirm", WEST)
+        site.kill(WEST)
+        site.start(*site.nodes)
+        [alarm] = [alarm for alarm in site.view(WEST)["alarms"] if "without a majority" in alarm]
+        assert key in alarm and f"meridian region acknowledge --in {WEST}" in alarm
+        assert key in site.run("region", "acknowledge", "--in", WEST).stdout
+        site.kill(WEST)
+        site.start(*site.of(WEST))
+        assert "without a majority" not in site.alarms()
+
+
 def test_the_removal_of_a_region_repeats_its_alarm(site):
     user, _ = site.create_user(EAST)
     site.run("region", "isolate", EAST)
-    site.client("iam", EAST).delete_user_policy(UserName=user, PolicyName="kms")
+    tag(site.client("iam", EAST), user, "lost")
     site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
     site.run("region", "return", EAST)
     wait_until(lambda: "never received" in site.alarms(), "the alarm")

@@ -112,7 +112,7 @@ class AccessOperator(FallibleOperator):
         assert keys <= prediction.keys_led_by(site, home)
 
     def lose_revocation(self) -> None:
-        """Loses the only Region that has a revocation. The client is warned, and an alarm names the loss."""
+        """Loses the only Region that has a revocation. The client is warned, and its return repeats it."""
         site, (home, successor) = self.site, self.home_and_successor()
         user, how = site.create_user(home), self.draw.choice(sorted(REFUSALS))
         site.kill(successor, SOUTH)
@@ -122,16 +122,12 @@ class AccessOperator(FallibleOperator):
         self.promote_to(home, successor)
         iam = site.client("iam", successor)
         iam.tag_user(UserName=user[0], Tags=[{"Key": "edited", "Value": "before the return"}])
-        site.start(*site.of(home))
         assert outcome(site.kms(successor, user[1]).list_keys) == "ok", "the job has lost nothing"
-        name = f"user {user[0]} " if how == "delete_user_policy" else user[1][0]
-        wait_until(lambda: name in site.alarms(), f"an alarm names {name}", every_s=0.5)
-        iam.tag_user(UserName=user[0], Tags=[{"Key": "edited", "Value": "after the return"}])
+        site.start(*site.of(home))
+        until(REFUSALS[how], site.kms(successor, user[1]).list_keys)
+        self.count("repeated revocation")
         site.create_user(successor, [home])
-        assert name in site.alarms(), "another change has ended the alarm"
-        self.count("alarmed loss")
-        self.revocations.revoke(successor, user, how)
-        wait_until(lambda: name not in site.alarms(), "the alarm ends", every_s=0.5)
+        assert "never received" not in site.alarms()
 
     def report_theft(self) -> None:
         """Closes the last theft, and reports another while the robbed Region or any other is down."""

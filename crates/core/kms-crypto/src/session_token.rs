@@ -23,16 +23,19 @@ use crate::{
 
 const LABEL: &str = "meridian/v2/session-token";
 const PART_LABEL: &str = "meridian/v1/session-of-region";
+/// Names the part that holds the note. No Region has this name, so earlier releases skip it.
+const NOTE: &[u8] = b"#";
 const SIGNED_AS: &str = "session-token";
 /// Each token has a key of its own, which seals once.
 const NONCE: [u8; NONCE_BYTES] = [0; NONCE_BYTES];
 
 /// Makes a token with `content` for these Regions. One whose key is none is left out: it could read
-/// nothing.
+/// nothing. The `note` is signed, but not encrypted.
 pub fn issue(
     issuer: &Region,
     signing: &SigningKey,
     content: &[u8],
+    note: Option<&[u8]>,
     parts: &[(RegionReceiver<'_>, DerivedKeys)],
     entropy: &mut dyn Entropy,
 ) -> Result<Vec<u8>, CryptoError> {
@@ -50,6 +53,9 @@ pub fn issue(
             .field(to.region.as_str().as_bytes())
             .field(&part.encapsulated)
             .field(&part.sealed);
+    }
+    if let Some(note) = note {
+        token = token.field(NOTE).field(note).field(&[]);
     }
     let mut token = token.into_bytes();
     let signature = signing.sign(SIGNED_AS, &token);
@@ -87,6 +93,15 @@ impl<'a> SessionToken<'a> {
     /// The Region that says to have made it.
     pub fn issuer(&self) -> &Region {
         &self.issuer
+    }
+
+    /// Returns the issuer's note, which is proven once [`Self::open`] has succeeded.
+    pub fn note(&self) -> Option<&'a [u8]> {
+        let mut parts = self.parts.chunks(3);
+        parts
+            .find(|part| part.first() == Some(&NOTE))?
+            .get(1)
+            .copied()
     }
 
     /// What is in it for the Region `at`, if the holder of `issuer` made it.
@@ -158,6 +173,7 @@ mod tests {
             &maker.name,
             &maker.key,
             b"content",
+            None,
             &parts,
             &mut Seeded::new(9),
         )

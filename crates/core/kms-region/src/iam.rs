@@ -14,6 +14,7 @@
 
 mod confirmations;
 mod relay;
+mod revocations;
 mod server;
 
 use kms_state::{
@@ -24,6 +25,7 @@ use kms_types::{Region, Timestamp};
 use crate::{Message, context::Context, pending::Pending, pull::quiet_until};
 use confirmations::Confirmations;
 use relay::Relays;
+use revocations::Revocations;
 use server::IdentityServer;
 pub(crate) use server::can_serve;
 
@@ -42,6 +44,7 @@ pub(crate) struct IdentitySync {
     relays: Relays,
     pub(crate) server: IdentityServer,
     pub(crate) confirmations: Confirmations,
+    pub(crate) revocations: Revocations,
 }
 
 /// What operators see of it.
@@ -77,6 +80,7 @@ impl IdentitySync {
         }
         self.server.announce(cx);
         self.confirmations.run(cx);
+        self.revocations.run(cx);
     }
 
     /// When the next pull is due; none at the home, on a witness, and while an answer is in the own

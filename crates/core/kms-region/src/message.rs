@@ -7,6 +7,7 @@ use kms_state::{
     AcceptAnswer, ControlRecord, DecodeError, Directory, DirectoryAnswer, IdentityCopy,
     IdentityEntry, IdentityProof, Level, MaterialInfo, Position, PromiseAnswer, ProposedDirectory,
     Register, State, decode, encode,
+    iam::{IdentityPart, LostChange},
 };
 use kms_types::{Epoch, KeyId, KeyState, MaterialId, RecordVersion, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -254,6 +255,21 @@ pub enum Message {
         /// The sender's identity records after that answer.
         claim: IdentityClaim,
     },
+    /// The identity home asks a former one for its lost changes (rule 22). This and the reply need
+    /// feature level 9 on both sides.
+    AskLostChanges {
+        /// The last part that the home has considered.
+        after: Option<IdentityPart>,
+    },
+    /// The reply to [`Message::AskLostChanges`].
+    LostChanges {
+        /// The epoch of the home whose records the sender has compared its own with.
+        epoch: Epoch,
+        /// As asked.
+        after: Option<IdentityPart>,
+        /// The next changes. None if there are no more.
+        changes: Vec<LostChange>,
+    },
 }
 
 /// What a Region says about its own identity records. Only a signed copy proves it.
@@ -433,6 +449,8 @@ impl Message {
             Self::DirectoryLearn { .. } => "directory-learn",
             Self::Survey { .. } => "survey",
             Self::SurveyPage { .. } => "survey-page",
+            Self::AskLostChanges { .. } => "ask-lost-changes",
+            Self::LostChanges { .. } => "lost-changes",
             Self::Greeting => "greeting",
             Self::Unfinished { .. } => "unfinished",
             Self::AskHoldings => "ask-holdings",
@@ -477,6 +495,8 @@ impl Message {
             Self::IdentityHint { .. } | Self::IdentityPull { .. } => 0,
             Self::SignedIdentityPull { .. } | Self::ConfirmIdentities { .. } => 0,
             Self::IdentityPromise { .. } => 1,
+            Self::AskLostChanges { .. } => 0,
+            Self::LostChanges { changes, .. } => changes.len(),
             Self::IdentityChanges { entries, .. } | Self::SignedIdentityChanges { entries, .. } => {
                 entries.len()
             }

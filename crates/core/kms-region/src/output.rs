@@ -434,6 +434,26 @@ pub enum Alarm {
 }
 
 impl Alarm {
+    /// Returns the kind and subject under which a past event is stored. The other alarms are about
+    /// conditions, which every leader finds again for as long as they last.
+    pub fn to_store(&self) -> Option<(kms_state::AlarmKind, String)> {
+        use kms_state::AlarmKind as Kind;
+        Some(match self {
+            Self::UnsafePromotion { key, .. } => (Kind::UnsafePromotion, key.to_string()),
+            Self::ForcedDirectory { region, .. } => (Kind::ForcedDirectory, region.to_string()),
+            Self::KeyLost { key, .. } => (Kind::KeyLost, key.to_string()),
+            Self::IdentitiesUnchecked { regions } => (Kind::IdentitiesUnchecked, names(regions)),
+            Self::RotationAborted { key, .. } => (Kind::RotationAbandoned, key.to_string()),
+            Self::ImportGivenUp { key, .. } => (Kind::ImportAbandoned, key.to_string()),
+            Self::ForeignEpoch { from, .. } => (Kind::Impersonation, from.to_string()),
+            Self::RotationHeldUp { .. }
+            | Self::MaterialRefused { .. }
+            | Self::MaterialDenied { .. }
+            | Self::PeerBehind { .. }
+            | Self::PromotionUnfinished { .. } => return None,
+        })
+    }
+
     /// The kind of alarm, as a word for counters.
     pub fn name(&self) -> &'static str {
         match self {

@@ -1,7 +1,7 @@
 //! Rule 3, an answer leaves once the own log holds it: what the machine's proposals were made for.
 //! The outcome of each goes back there (machine/route.rs).
 
-use kms_state::ControlRecord;
+use kms_state::{ControlRecord, iam::IdentityPart};
 use kms_types::{Epoch, KeyId, RecordVersion, Region};
 
 #[derive(Debug, Clone)]
@@ -32,6 +32,11 @@ pub(crate) enum Pending {
     Identity,
     /// The other Regions' confirmations of identity records.
     Confirmations,
+    /// A former home's lost changes up to a part, or their end.
+    Revocations {
+        from: Region,
+        last: Option<IdentityPart>,
+    },
     /// A key to destroy.
     Destroy { key: KeyId },
     /// The own promise, acceptance or commitment of the next directory.

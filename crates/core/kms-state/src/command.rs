@@ -657,6 +657,39 @@ pub enum Command {
         /// The records whose lost changes an operator has seen.
         records: std::collections::BTreeSet<crate::IdentityKey>,
     },
+    /// In the identity home, repeats those of a former home's lost changes that can only take
+    /// access away (rule 22). Needs [`Level::REPEATED_REVOCATIONS`].
+    RepeatRevocations {
+        /// The former home, which may be this Region.
+        from: Region,
+        /// The changes.
+        changes: Vec<crate::iam::LostChange>,
+    },
+    /// Notes that the home has considered all lost changes of a former home. Needs
+    /// [`Level::REPEATED_REVOCATIONS`].
+    FinishRevocations {
+        /// The former home. If that is this Region, it forgets them.
+        from: Region,
+    },
+    /// Stores an alarm. Needs [`Level::STORED_ALARMS`].
+    RaiseAlarm {
+        /// What has happened.
+        kind: crate::AlarmKind,
+        /// The key or Region concerned.
+        subject: String,
+    },
+    /// Ends stored alarms. Needs [`Level::STORED_ALARMS`].
+    AcknowledgeAlarms {
+        /// The alarms as the operator has seen them. One that has changed since stays.
+        seen: Vec<crate::StoredAlarm>,
+    },
+    /// Records how far a peer's clocks are ahead. Needs [`Level::CLOCK_SETBACKS`].
+    RecordPeerClock {
+        /// The peer.
+        region: Region,
+        /// Negative if they are behind.
+        ahead_ms: i64,
+    },
 }
 
 thread_local! {
@@ -783,6 +816,11 @@ impl Command {
             Self::RecordIdentityConfirmations(_) => "RecordIdentityConfirmations",
             Self::ProposeTakeovers { .. } => "ProposeTakeovers",
             Self::AcceptIdentityLoss { .. } => "AcceptIdentityLoss",
+            Self::RepeatRevocations { .. } => "RepeatRevocations",
+            Self::FinishRevocations { .. } => "FinishRevocations",
+            Self::RaiseAlarm { .. } => "RaiseAlarm",
+            Self::AcknowledgeAlarms { .. } => "AcknowledgeAlarms",
+            Self::RecordPeerClock { .. } => "RecordPeerClock",
             Self::RevokeOperator { .. } => "RevokeOperator",
             Self::MergeRegisters { .. } => "MergeRegisters",
             Self::FinishSurvey { .. } => "FinishSurvey",

@@ -19,6 +19,7 @@ mod key_id;
 mod parts;
 mod record;
 mod retired_secrets;
+mod revocation;
 mod table;
 
 pub use caller::{CallerError, CredentialRef, Session};
@@ -32,4 +33,5 @@ pub use record::{
     Role, User,
 };
 pub use retired_secrets::SecretFingerprint;
+pub use revocation::{AWS_DENY_ALL, LostChange};
 pub use table::{Identity, Stored};

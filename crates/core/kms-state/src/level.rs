@@ -67,6 +67,12 @@ impl Level {
 
     /// Audit records are written to the backup location.
     pub const AUDIT_IN_BACKUPS: Self = Self(9);
+    /// The identity home repeats the lost revocations of former homes.
+    pub const REPEATED_REVOCATIONS: Self = Self(9);
+    /// Alarms about past events are stored until an operator acknowledges them.
+    pub const STORED_ALARMS: Self = Self(9);
+    /// A Region records when its clocks were set back, and how far its peers' clocks are off.
+    pub const CLOCK_SETBACKS: Self = Self(9);
 
     /// The newest level of the previous release, and the lowest at which this one serves.
     pub const FLOOR: Self = Self(8);

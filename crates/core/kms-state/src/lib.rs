@@ -79,10 +79,10 @@ pub use rules::{Applying, LeaderRules, Rules, Sound, StopRules, VoterRules};
 pub use service_event::{Requested, ServiceAct, ServiceEvent, ServiceEventId};
 pub use small_map::SmallMap;
 pub use state::{
-    AuditDraft, AuditEventId, Deadline, History, HistoryOrigin, IdentityConfirmations,
-    IdentityProof, IdentitySafety, InStore, NodeReadmission, Notice, OutboxEntry, Restoration,
-    RestorationEffect, RestoredKeys, RestoredPlace, SeenRole, SeenState, State, StateTable,
-    Takeover, named_grant_id,
+    AlarmKind, AuditDraft, AuditEventId, ClockStamp, Deadline, History, HistoryOrigin,
+    IdentityConfirmations, IdentityProof, IdentitySafety, InStore, NodeReadmission, Notice,
+    OutboxEntry, PeerClockOffset, Restoration, RestorationEffect, RestoredKeys, RestoredPlace,
+    SeenRole, SeenState, State, StateTable, StoredAlarm, Takeover, named_grant_id,
 };
 pub use stop::{KeyAccess, Restriction, RestrictionKind, RestrictionStage, StopOrder};
 pub use theft::{

@@ -5,9 +5,11 @@
 //! one is a line in the list below and a file; snapshots, the state hash and restoring follow from
 //! the list.
 
+mod alarms;
 mod aliases;
 mod ancestry;
 mod audit_outbox;
+mod clock_setbacks;
 mod deployment_orders;
 mod domain_keys;
 mod evidence;
@@ -19,6 +21,7 @@ mod identity_safety;
 mod key_stores;
 mod keys;
 mod lost_changes;
+mod lost_revocations;
 mod meta;
 mod node_secrets;
 mod notices;
@@ -37,8 +40,10 @@ mod takeovers;
 mod thefts;
 mod usage;
 
+pub use alarms::{AlarmKind, StoredAlarm};
 pub use ancestry::{SeenRole, SeenState};
 pub use audit_outbox::{AuditDraft, AuditEventId, OutboxEntry};
+pub use clock_setbacks::{ClockStamp, PeerClockOffset};
 pub use grants::named_grant_id;
 pub use histories::{History, HistoryOrigin};
 pub use identity_proof::IdentityProof;
@@ -65,7 +70,10 @@ use crate::{Change, DecodeError, Identity, Rules, Sound};
 
 /// Tables that change although nobody asks for anything: the clock and the positions of histories,
 /// what is remembered for a while, and when keys were last used.
-const BOOKKEEPING: [u8; 12] = [
+const BOOKKEEPING: [u8; 15] = [
+    clock_setbacks::Setbacks::BYTE,
+    clock_setbacks::PeerClockOffsets::BYTE,
+    lost_revocations::FormerHomes::BYTE,
     audit_outbox::AuditOutbox::BYTE,
     identity_proof::IdentityProofs::BYTE,
     identity_safety::Confirmations::BYTE,
@@ -129,10 +137,16 @@ table::tables! {
         audit_outbox: audit_outbox::AuditOutbox,
         successions: domain_keys::Successions,
         histories: histories::Histories,
+        alarms: alarms::Alarms,
+        clock_setbacks: clock_setbacks::Setbacks,
         identity_confirmations: identity_safety::Confirmations,
+        peer_clock_offsets: clock_setbacks::PeerClockOffsets,
         changed_parts: lost_changes::ChangedParts,
         lost_parts: lost_changes::LostParts,
+        replaced_values: lost_revocations::ReplacedValues,
+        lost_revocations: lost_revocations::LostRevocations,
         identity_proofs: identity_proof::IdentityProofs,
+        former_homes: lost_revocations::FormerHomes,
         takeovers: takeovers::Takeovers,
         node_secrets: node_secrets::NodeSecrets,
         stop_orders: stop_orders::StopOrders,

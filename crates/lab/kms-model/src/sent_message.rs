@@ -121,6 +121,8 @@ impl fmt::Display for SentMessage {
             | Message::SignedIdentityChanges { .. }
             | Message::SignedIdentityPart { .. }
             | Message::ConfirmIdentities { .. }
+            | Message::AskLostChanges { .. }
+            | Message::LostChanges { .. }
             | Message::IdentityPromise { .. } => Ok(()),
             Message::DirectoryPrepare { generation, ballot } => {
                 write!(f, " {generation} {}", epoch(ballot))

@@ -2,6 +2,7 @@
 //! keys.
 
 mod accept_loss;
+mod acknowledge;
 mod change;
 mod clock;
 mod failback;
@@ -69,6 +70,9 @@ pub enum RegionCommand {
     /// End the alarm about IAM changes that a promotion lost, and that you will not repeat.
     #[command(after_help = accept_loss::EXAMPLES)]
     AcceptIamLoss(accept_loss::AcceptLossArgs),
+    /// End the alarms about past events, such as an unsafe promotion or a lost key.
+    #[command(after_help = acknowledge::EXAMPLES)]
+    Acknowledge(acknowledge::AcknowledgeArgs),
     /// Create the key that recovers access key secrets if the identity home is lost. Store it
     /// offline, not on a node.
     #[command(after_help = recovery_key::EXAMPLES)]
@@ -153,6 +157,7 @@ pub async fn run(command: &RegionCommand) -> Result<(), Failure> {
         RegionCommand::Promote(args) => promote::promote(args).await,
         RegionCommand::Failback(args) => failback::run(args).await,
         RegionCommand::AcceptIamLoss(args) => accept_loss::run(args).await,
+        RegionCommand::Acknowledge(args) => acknowledge::run(args).await,
         RegionCommand::RecoveryKey(args) => recovery_key::run(args).await,
         RegionCommand::Evict(args) => evict(args).await,
         RegionCommand::Readmit(args) => readmit::run(args).await,

@@ -19,6 +19,7 @@ mod records;
 mod recovery;
 mod regions;
 mod status;
+mod stored_alarms;
 mod upgrade;
 
 use kms_admin::{AdminError, AdminHandler, BackupParts, OperatorOrders, admin_messages as pb};
@@ -523,6 +524,11 @@ impl AdminHandler for Admin {
             self.accept_loss(&request.changes),
         )
         .await
+    }
+
+    async fn acknowledge_alarms(&self, _: pb::AcknowledgeAlarmsRequest) -> Reply<pb::ChangeReply> {
+        self.audited("AcknowledgeAlarms", json!({}), self.acknowledge())
+            .await
     }
 
     async fn exposures(&self, request: pb::ExposuresRequest) -> Reply<pb::ExposuresReply> {

@@ -168,6 +168,11 @@ pub trait AdminHandler: Send + Sync + 'static {
     async fn region_readmit(&self, request: pb::RegionReadmitRequest) -> Reply<pb::ChangeReply>;
     /// Ends the alarm about IAM changes that a promotion lost.
     async fn accept_iam_loss(&self, request: pb::AcceptIamLossRequest) -> Reply<pb::ChangeReply>;
+    /// Ends the stored alarms about past events.
+    async fn acknowledge_alarms(
+        &self,
+        request: pb::AcknowledgeAlarmsRequest,
+    ) -> Reply<pb::ChangeReply>;
     /// Lists, records or acknowledges exposed secrets.
     async fn exposures(&self, request: pb::ExposuresRequest) -> Reply<pb::ExposuresReply>;
     /// Takes a backup.
@@ -490,6 +495,8 @@ calls! {
         region_readmit(RegionReadmitRequest) -> ChangeReply;
         /// Ends the alarm about IAM changes that a promotion lost.
         accept_iam_loss(AcceptIamLossRequest) -> ChangeReply;
+        /// Ends the stored alarms about past events.
+        acknowledge_alarms(AcknowledgeAlarmsRequest) -> ChangeReply;
         /// Lists, records or acknowledges exposed secrets.
         exposures(ExposuresRequest) -> ExposuresReply;
     }

@@ -163,7 +163,7 @@ impl<'a> Comparison<'a> {
             T::profiles => self.credentials(),
             T::undone_identities => self.undone_identities(),
             // Named together with `undone_identities`.
-            T::lost_parts => {}
+            T::lost_parts | T::lost_revocations => {}
             // Named together with their keys.
             T::grants | T::registers | T::destroyed_ids | T::backing_keys => {}
             // Named through `successions`, which records every replacement.
@@ -188,6 +188,11 @@ impl<'a> Comparison<'a> {
             | T::access_key_usage
             | T::takeovers
             | T::changed_parts
+            | T::replaced_values
+            | T::former_homes
+            | T::alarms
+            | T::clock_setbacks
+            | T::peer_clock_offsets
             | T::audit_outbox => {}
             // Harmless: no membership is recovered, and the choice of a history has read these in
             // every source.

@@ -92,6 +92,19 @@ mod tests {
         );
     }
 
+    /// The identity home relies on this when it repeats a lost attachment or detachment.
+    #[test]
+    fn one_policy_only_denies_and_all_others_only_allow() {
+        for policy in all() {
+            let compiled = policy.document.compiled().map(|it| &**it);
+            let takes_away = match policy.arn == kms_state::iam::AWS_DENY_ALL {
+                true => kms_policy::only_takes_away(None, compiled),
+                false => kms_policy::only_takes_away(compiled, None),
+            };
+            assert!(takes_away, "{}", policy.name);
+        }
+    }
+
     #[test]
     fn a_policy_is_found_by_its_whole_arn() {
         assert_eq!(

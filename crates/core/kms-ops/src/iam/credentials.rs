@@ -6,7 +6,7 @@ use kms_crypto::{
     session_token::{self, SessionToken},
     sigv4::{DerivedKeys, IamRequests, SigningSecret, day},
 };
-use kms_state::{Session, State, decode, encode};
+use kms_state::{ClockStamp, Session, State, decode, encode};
 use kms_types::{Region, limits::SIGNATURE_WINDOW_MS};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -53,8 +53,10 @@ pub fn open_session_token(view: &State, env: &Env<'_>, token: &str) -> Option<Op
     })?;
     let Content {
         access_key_id,
-        session,
+        mut session,
     } = decode(&content).ok()?;
+    let stamp = token.note().map(decode).transpose().ok()?;
+    session.stamp = Some((maker.clone(), stamp.unwrap_or_default()));
     // Who signed a token also vouches for what is in it, and goes on doing so at every call.
     let is_vouched_for = session.vouchers.get(maker) == Some(key);
     (is_vouched_for && is_believed(view, maker, &session)).then(|| OpenedToken {
@@ -127,7 +129,16 @@ pub fn seal_session_token(
             (receiver, keys)
         })
         .collect();
-    let token = session_token::issue(own, &signing, &content, &parts, env.entropy);
+    let stamp = view.clock_stamp();
+    let note = (stamp != ClockStamp::default()).then(|| encode(&stamp));
+    let token = session_token::issue(
+        own,
+        &signing,
+        &content,
+        note.as_deref(),
+        &parts,
+        env.entropy,
+    );
     token
         .map(|token| STANDARD.encode(token))
         .map_err(|_| failed)

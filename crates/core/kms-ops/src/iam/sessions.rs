@@ -359,6 +359,7 @@ pub(super) fn plain(
         transitive_tags: Vec::new(),
         source_identity: None,
         vouchers,
+        stamp: None,
     })
 }
 

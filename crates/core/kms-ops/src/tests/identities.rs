@@ -12,6 +12,8 @@ use crate::{
     identity_replication,
 };
 
+mod clocks;
+mod revocations;
 mod service_linked;
 mod sessions;
 mod web_identities;

@@ -77,6 +77,7 @@ fn forged(by: &mut Fixture, change: impl FnOnce(&mut Session)) -> String {
         tags: BTreeMap::new(),
         transitive_tags: Vec::new(),
         source_identity: None,
+        stamp: None,
         vouchers: BTreeMap::from([(region(STOLEN), signing_key(STOLEN).verifying())]),
     };
     change(&mut session);

@@ -139,6 +139,12 @@ impl Machine {
             Message::SignedIdentityPart { copy, proof } => {
                 self.identity.on_signed_part(cx, &from, copy, proof);
             }
+            Message::AskLostChanges { after } => self.identity.revocations.on_ask(cx, &from, after),
+            Message::LostChanges {
+                epoch,
+                after,
+                changes,
+            } => (self.identity.revocations).on_changes(cx, from, &epoch, after, changes),
             Message::DirectoryPrepare { generation, ballot } => {
                 voter::on_directory_prepare(cx, from, generation, ballot);
             }
@@ -215,6 +221,9 @@ impl Machine {
             Pending::Commit { .. } | Pending::Directory => {}
             Pending::Identity => self.identity.concluded(cx, outcome.as_ref()),
             Pending::Confirmations => self.identity.confirmations.concluded(),
+            Pending::Revocations { from, last } => {
+                (self.identity.revocations).concluded(cx, from, last, outcome.as_ref());
+            }
             Pending::Destroy { key } => self.deletions.destroy_concluded(&key),
             Pending::OwnDirectory => self.directory.own_concluded(cx, outcome),
             Pending::AnswerDirectory { to, asked } => {

@@ -1,8 +1,12 @@
-//! Rules 19 and 20: IAM changes survive the loss of their home.
+//! Rules 19, 20 and 22: IAM changes survive the loss of their home.
 
 use kms_region::{Alarm, Force, Input, KeyResult, Message, PromoteOptions, PromoteScope};
-use kms_state::{Command, DirectoryChange, IdentitySafety, iam::identity_key_id};
+use kms_state::{
+    Command, DirectoryChange, IdentityChange, IdentityKey, IdentityRecord, IdentitySafety, Outcome,
+    iam::{AccessKey, AccessKeyOwner, AccessKeyStatus, identity_key_id},
+};
 use kms_types::{DeploymentId, Epoch, KeyId};
+use std::ops::Range;
 
 use super::{
     identity::{assert_equal, document, put},
@@ -272,7 +276,10 @@ fn a_change_is_safe_exactly_if_every_majority_that_could_promote_has_it() {
                 let can_promote = voters.len() * 2 > names.len() && voters != ["w"];
                 !can_promote || voters.iter().any(|name| is_revoked(&world, name))
             });
-            let expected = if is_safe {
+            let mut others = names[1..].iter().filter(|name| **name != "w").peekable();
+            let outlives_home =
+                others.peek().is_none() || others.any(|name| is_revoked(&world, name));
+            let expected = if is_safe && outlives_home {
                 IdentitySafety::Safe
             } else {
                 IdentitySafety::Unconfirmed
@@ -419,4 +426,92 @@ fn nothing_is_called_safe_beside_a_region_whose_level_is_unknown() {
     put(&mut world, "a", "ann", "revoked");
     world.settle(5_000);
     assert_eq!(safety(&world, "a"), IdentitySafety::Unconfirmed);
+}
+
+/// Creates or deletes the access keys with these numbers in one change.
+fn change_access_keys(world: &mut World, at: &str, numbers: Range<usize>, creates: bool) {
+    let key = |number: usize| {
+        IdentityRecord::AccessKey(AccessKey {
+            id: number.to_string(),
+            account: "111122223333".parse().unwrap(),
+            owner: AccessKeyOwner::Root,
+            sealed_secret: Vec::new(),
+            status: AccessKeyStatus::Active,
+            created_at: Default::default(),
+        })
+    };
+    let mut change = IdentityChange::default();
+    match creates {
+        true => change.puts.extend(numbers.map(key)),
+        false => change.deletes.extend(numbers.map(|it| key(it).key())),
+    }
+    let outcome = world.run(at, Command::ChangeIdentity(Box::new(change)));
+    assert_eq!(outcome, Outcome::Applied);
+}
+
+fn access_keys(world: &World, at: &str) -> usize {
+    let first = IdentityKey::AccessKey(String::new());
+    world.state(at).identity().from(&first).count()
+}
+
+/// Each home in turn is cut off and deletes 150 keys, which are two pages, and the next is promoted
+/// as soon as the one before has returned.
+#[test]
+fn every_revocation_of_a_cut_off_home_is_repeated_after_its_return() {
+    for homes in [
+        &["a", "b"][..],
+        &["a", "b", "a"],
+        &["a", "b", "c", "a", "c", "b"],
+    ] {
+        for pause_ms in [0, 50, 3_000] {
+            let mut world = World::with_identity(&["a", "b", "c"]);
+            change_access_keys(&mut world, "a", 0..1_000, true);
+            world.settle(3_000);
+            for (round, pair) in homes.windows(2).enumerate() {
+                world.cut_off(pair[0]);
+                change_access_keys(&mut world, pair[0], round * 150..(round + 1) * 150, false);
+                let result = promote_safely(&mut world, pair[1]);
+                assert!(matches!(result, KeyResult::Promoted { .. }), "{result}");
+                world.settle(500);
+                world.heal();
+                while world.state(pair[0]).is_identity_home() {
+                    world.settle(10);
+                }
+                world.settle(pause_ms);
+            }
+            world.settle(10_000);
+            assert_equal(&world, &["a", "b", "c"]);
+            let left = 1_000 - (homes.len() - 1) * 150;
+            assert_eq!(access_keys(&world, "a"), left, "{homes:?} {pause_ms}");
+            for name in ["a", "b", "c"] {
+                assert_eq!(world.state(name).undone_identities().count(), 0);
+            }
+            let home = world.state(homes[homes.len() - 1]);
+            assert_eq!(home.former_homes().count(), 0);
+        }
+    }
+}
+
+#[test]
+fn the_revocations_of_a_former_home_end_with_its_signing_key() {
+    let mut world = World::with_identity(&["a", "b", "c"]);
+    change_access_keys(&mut world, "a", 0..2, true);
+    world.settle(3_000);
+    world.cut_off("a");
+    change_access_keys(&mut world, "a", 0..2, false);
+    promote_safely(&mut world, "b");
+    world.keys.push(signing_key(1));
+    let change = DirectoryChange::Rekey {
+        region: region("a"),
+        verifying_key: signing_key(1).verifying(),
+    };
+    world.change_directory("b", change, Force::Safe, 7);
+    world.settle(5_000);
+    world.heal();
+    world.settle(10_000);
+    assert_equal(&world, &["a", "b", "c"]);
+    promote_safely(&mut world, "a");
+    world.settle(5_000);
+    assert_eq!(access_keys(&world, "a"), 2);
+    assert_eq!(world.state("a").undone_identities().count(), 2);
 }

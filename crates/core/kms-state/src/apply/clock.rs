@@ -34,6 +34,9 @@ fn follow(state: &mut State, clocks: Timestamp, most_ms: u64) -> Result<Outcome,
         ..meta.clone()
     };
     if moved != *meta {
+        if moved.calendar < meta.calendar {
+            state.record_setback(moved.calendar);
+        }
         state.put_meta(moved);
     }
     Ok(Outcome::Applied)

@@ -237,6 +237,26 @@ impl State {
                 self.accept_identity_loss(records);
                 Ok(Outcome::Applied)
             }
+            Command::RepeatRevocations { from, changes } => {
+                self.repeat_revocations(from, changes)?;
+                Ok(Outcome::Applied)
+            }
+            Command::FinishRevocations { from } => {
+                self.finish_revocations(from);
+                Ok(Outcome::Applied)
+            }
+            Command::RaiseAlarm { kind, subject } => {
+                self.raise_alarm(*kind, subject);
+                Ok(Outcome::Applied)
+            }
+            Command::AcknowledgeAlarms { seen } => {
+                self.acknowledge_alarms(seen);
+                Ok(Outcome::Applied)
+            }
+            Command::RecordPeerClock { region, ahead_ms } => {
+                self.record_peer_clock(region, *ahead_ms);
+                Ok(Outcome::Applied)
+            }
             Command::RecordIdentityConfirmations(known) => {
                 self.record_identity_confirmations(known);
                 Ok(Outcome::Applied)

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{AccessKeyOwner, AccessKeyStatus, PolicyDocument};
-use crate::State;
+use crate::{ClockStamp, State};
 
 /// What temporary credentials carry in their token, besides the secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +33,10 @@ pub struct Session {
     /// The Regions whose word it rests on, with the keys that they signed with: the one that made
     /// it, and in a chain those that made the sessions before.
     pub vouchers: BTreeMap<Region, VerifyingKey>,
+    /// The Region that made its token, and that Region's stamp. A token has them beside its content,
+    /// whose form is fixed.
+    #[serde(skip)]
+    pub stamp: Option<(Region, ClockStamp)>,
 }
 
 /// What a verified signature was made with.
@@ -53,7 +57,7 @@ pub enum CallerError {
     /// Deleted, made inactive, or its owner is gone.
     #[error("the credential is no longer valid")]
     Unknown,
-    /// The session is over in Region time.
+    /// The session is over.
     #[error("the session has expired")]
     Expired,
 }
@@ -64,8 +68,7 @@ impl State {
         match credential {
             CredentialRef::Configured(principal) => Ok(principal.clone()),
             CredentialRef::AccessKey(id) => self.access_key_owner(id).ok_or(CallerError::Unknown),
-            // The later time decides: clocks that are set back prolong no session.
-            CredentialRef::Session(session) if session.expires_at <= self.latest_time() => {
+            CredentialRef::Session(session) if self.has_expired(session) => {
                 Err(CallerError::Expired)
             }
             CredentialRef::Session(session) => self

@@ -4,7 +4,7 @@
 //! They are stored as groups of the system account, because Regions of earlier releases must be
 //! able to follow the home.
 
-use kms_types::{AccountId, Epoch, Timestamp};
+use kms_types::{AccountId, Epoch, Region, Timestamp};
 
 use super::{Group, Identity, IdentityKey, IdentityRecord, Stored};
 
@@ -29,6 +29,16 @@ impl IdentityRecord {
             attached_policies: [].into(),
             members: [].into(),
         })
+    }
+
+    /// Returns the home that began its epoch with this record, if it is a marker.
+    pub(crate) fn marked_home(&self) -> Option<Region> {
+        match self {
+            Self::Group(group) if group.account == AccountId::SYSTEM => {
+                group.name.splitn(3, '-').nth(2)?.parse().ok()
+            }
+            _ => None,
+        }
     }
 
     /// Returns when it was created, if it records that.

@@ -8,18 +8,26 @@ use super::{Identity, IdentityKey, IdentityRecord, PolicyDocument};
 use crate::encode;
 
 /// The part that every record has until it is deleted.
-const EXISTENCE: &str = "deletion";
+pub(super) const EXISTENCE: &str = "deletion";
 const NAME: &str = "name or path";
+pub(super) const STATUS: &str = "status";
+pub(super) const BOUNDARY: &str = "permissions boundary";
+pub(super) const TRUST_POLICY: &str = "trust policy";
+pub(super) const DEFAULT_VERSION: &str = "default version";
+// A space and a name follow these.
+pub(super) const INLINE_POLICY: &str = "inline policy";
+pub(super) const ATTACHED_POLICY: &str = "attached policy";
+pub(super) const CLIENT_ID: &str = "client id";
 
 /// One part of a record, such as an inline policy of a user.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct IdentityPart {
-    subject: PartSubject,
-    name: PartName,
+    pub(super) subject: PartSubject,
+    pub(super) name: PartName,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-enum PartName {
+pub(super) enum PartName {
     /// It is stored and shown to operators, so existing names must not change.
     Field(String),
     /// A user's membership of the group with this id. Where there is none, as when the group's
@@ -29,7 +37,7 @@ enum PartName {
 
 /// A unique id follows a rename, and tells a record from a later one with the same name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-enum PartSubject {
+pub(super) enum PartSubject {
     UniqueId(String),
     Key(IdentityKey),
     /// A group whose creation was lost, so that it is yet to be created under this name.
@@ -57,6 +65,11 @@ impl IdentityPart {
             PartSubject::MissingGroup(key) => Some(key.clone()),
             subject => subject.find(identity).map(IdentityRecord::key),
         }
+    }
+
+    /// Returns `true` for the part that ends when its record is deleted.
+    pub(crate) fn is_existence(&self) -> bool {
+        matches!(&self.name, PartName::Field(name) if name == EXISTENCE)
     }
 
     /// Returns the SHA-256 of its value, or `None` if it is absent.
@@ -93,7 +106,7 @@ impl IdentityPart {
         self.value_in(one) != self.value_in(other)
     }
 
-    fn value_in(&self, identity: &Identity) -> Option<Vec<u8>> {
+    pub(crate) fn value_in(&self, identity: &Identity) -> Option<Vec<u8>> {
         match (&self.name, self.subject.find(identity)?) {
             (PartName::Field(name), record) => fields_of(record).remove(name),
             (PartName::Membership { group_id, name }, IdentityRecord::User(user)) => {
@@ -209,8 +222,8 @@ impl PartValues {
     }
 
     fn add_policies(&mut self, inline: &BTreeMap<String, PolicyDocument>, arns: &BTreeSet<String>) {
-        self.add_map("inline policy", inline);
-        self.add_set("attached policy", arns);
+        self.add_map(INLINE_POLICY, inline);
+        self.add_set(ATTACHED_POLICY, arns);
     }
 }
 
@@ -227,7 +240,7 @@ fn fields_of(record: &IdentityRecord) -> BTreeMap<String, Vec<u8>> {
         IdentityRecord::User(user) => {
             parts.add(NAME, &user.arn());
             parts.add_policies(&user.inline_policies, &user.attached_policies);
-            parts.add("permissions boundary", &user.boundary);
+            parts.add(BOUNDARY, &user.boundary);
             parts.add_map("tag", &user.tags);
         }
         IdentityRecord::Group(group) => {
@@ -235,19 +248,19 @@ fn fields_of(record: &IdentityRecord) -> BTreeMap<String, Vec<u8>> {
             parts.add_policies(&group.inline_policies, &group.attached_policies);
         }
         IdentityRecord::Role(role) => {
-            parts.add("trust policy", &role.trust_policy);
+            parts.add(TRUST_POLICY, &role.trust_policy);
             parts.add("maximum session duration", &role.max_session_s);
             parts.add_policies(&role.inline_policies, &role.attached_policies);
-            parts.add("permissions boundary", &role.boundary);
+            parts.add(BOUNDARY, &role.boundary);
             parts.add_map("tag", &role.tags);
         }
         IdentityRecord::Policy(policy) => {
-            parts.add("default version", &policy.document());
+            parts.add(DEFAULT_VERSION, &policy.document());
             parts.add_map("tag", &policy.tags);
         }
-        IdentityRecord::AccessKey(key) => parts.add("status", &key.status),
+        IdentityRecord::AccessKey(key) => parts.add(STATUS, &key.status),
         IdentityRecord::OidcProvider(provider) => {
-            parts.add_set("client id", &provider.client_ids);
+            parts.add_set(CLIENT_ID, &provider.client_ids);
             parts.add_map("tag", &provider.tags);
         }
         IdentityRecord::RecoveryKey(key) => parts.add("replacement", key),

@@ -94,6 +94,7 @@ impl State {
         }
         self.tables.identity.change(&change, epoch)?;
         self.note_identity_change(&before, &change.puts, &change.deletes);
+        self.note_replaced_values(&before);
         self.forget_access_keys(&change.deletes);
         Ok(())
     }
@@ -103,6 +104,7 @@ impl State {
             let before = self.identity().clone();
             self.tables.identity.follow(entry)?;
             self.note_identity_change(&before, &entry.puts, &entry.deletes);
+            self.note_marked_homes(&before, &entry.puts);
             Ok(())
         });
         // Entries before a gap were taken, so what they deleted is forgotten in any case.

@@ -27,7 +27,8 @@ pub struct IdentityConfirmations {
 /// Whether an IAM change survives the loss of the home.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IdentitySafety {
-    /// Every majority that could promote includes a data Region that has stored it.
+    /// Every majority that could promote includes a data Region that has stored it, and so has
+    /// another data Region than the home, if there is one.
     Safe,
     /// The Regions that respond can still make it safe.
     Pending,
@@ -65,7 +66,7 @@ impl State {
             directories
                 .iter()
                 .flatten()
-                .all(|it| is_in_every_promotion(it, has_change))
+                .all(|it| is_in_every_promotion(it, self.region(), has_change))
         };
         if survives(&has_stored) {
             IdentitySafety::Safe
@@ -102,9 +103,16 @@ impl State {
     }
 }
 
-/// Returns `true` if the voters without the change cannot promote one of themselves.
-fn is_in_every_promotion(directory: &Directory, has_change: impl Fn(&Region) -> bool) -> bool {
+/// Returns `true` if the voters without the change cannot promote one of themselves, and the change
+/// outlives the `home`. Of two voters, the other is no majority, but may be all that is left.
+fn is_in_every_promotion(
+    directory: &Directory,
+    home: Option<&Region>,
+    has_change: impl Fn(&Region) -> bool,
+) -> bool {
     let voters = directory.voters.keys();
-    let lacking = Vec::from_iter(voters.filter(|it| !directory.is_data(it) || !has_change(it)));
-    !lacking.iter().any(|region| directory.is_data(region)) || !directory.is_majority(lacking)
+    let (having, lacking): (Vec<_>, Vec<_>) =
+        voters.partition(|it| directory.is_data(it) && has_change(it));
+    !lacking.iter().any(|region| directory.is_data(region))
+        || having.iter().any(|region| Some(*region) != home) && !directory.is_majority(lacking)
 }

@@ -140,7 +140,14 @@ impl State {
         if self.level() >= Level::LOST_PARTS && is_installed {
             self.put_lost_parts(earlier.identity_parts_missing_in(self.identity()));
             self.tables.changed_parts = ChangedParts::default();
+            self.keep_lost_revocations(earlier);
+            let now = self.identity().clone();
+            self.note_marked_homes(before, now.all().map(|stored| &stored.record));
         }
+    }
+
+    pub(super) fn is_part_lost(&self, part: &IdentityPart) -> bool {
+        (self.tables.lost_parts.values()).any(|lost| lost.contains_key(part))
     }
 
     fn put_lost_parts(&mut self, lost: LostValues) {

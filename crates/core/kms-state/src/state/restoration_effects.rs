@@ -39,7 +39,8 @@ impl State {
             carried: aliases, grants, identity, proposals, token_logins, destroyed_ids, usage,
                 service_events, access_key_usage, audit_outbox, stop_orders, deployment_orders,
                 profiles, undone_identities, seen_states, former_nodes, notices, readmissions,
-                identity_proofs, takeovers, changed_parts, lost_parts;
+                identity_proofs, takeovers, changed_parts, lost_parts, alarms, clock_setbacks,
+                peer_clock_offsets, replaced_values, lost_revocations, former_homes;
             // Compared below.
             other: meta, keys, key_stores, successions,
                 // The same rows, marked as restored or wrapped by the new root key.

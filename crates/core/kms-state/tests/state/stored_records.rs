@@ -914,3 +914,87 @@ fn thefts_and_acknowledgements_are_golden_and_wait_for_their_level() {
     assert_eq!(restored.acknowledgements(theft).count(), 1);
     assert!(restored.stolen_keys(theft).is_some() && restored.has_ended_sessions(theft));
 }
+
+#[test]
+fn alarms_setbacks_and_lost_revocations_are_golden_and_wait_for_their_level() {
+    use kms_state::AlarmKind;
+    const TABLES: &[u8] = b"abdghj";
+    let raise = |number: usize| Command::RaiseAlarm {
+        kind: AlarmKind::UnsafePromotion,
+        subject: number.to_string(),
+    };
+    let run = |state: &mut State, to: Level| {
+        let now = state.calendar_time();
+        let commands = [
+            Command::RaiseLevel { to },
+            raise(0),
+            Command::RecordPeerClock {
+                region: region("eu-west-1"),
+                ahead_ms: -90_000,
+            },
+            Command::Tick {
+                now: now.plus_millis(90_000),
+            },
+            Command::Tick { now },
+        ];
+        let text = stored_forms(state, commands, b"");
+        let mut records = Vec::from_iter(state.identity().all().map(|it| (**it).clone()));
+        let deletion = IdentityChange {
+            deletes: records.iter().map(|it| it.record.key()).collect(),
+            ..IdentityChange::default()
+        };
+        state.amend_identity(&deletion).unwrap();
+        let replaced = stored_forms(state, [], b"g");
+        let epoch = Epoch {
+            counter: 9,
+            region: region("eu-west-1"),
+        };
+        let sequence = state.identity().position().sequence;
+        records.push(Stored {
+            changed: sequence,
+            record: IdentityRecord::epoch_marker(&epoch, now),
+        });
+        let mut follower = State::new();
+        let mut bootstrap = bootstrap();
+        if let Command::Bootstrap { identity_key, .. } = &mut bootstrap {
+            *identity_key = None;
+        }
+        let copy = Command::ReplaceIdentity(Box::new(IdentityCopy {
+            position: Position {
+                epoch: Some(epoch),
+                sequence,
+            },
+            part: 0,
+            parts: 1,
+            records,
+        }));
+        stored_forms(&mut follower, [bootstrap, copy], b"");
+        state.recover_identity(follower.identity());
+        (text, replaced + &stored_forms(state, [], TABLES))
+    };
+    assert_eq!(run(&mut every_table(), Level::FLOOR).1, "");
+
+    let mut state = every_table();
+    let (commands, rows) = run(&mut state, Level::STORED_ALARMS);
+    let seen = Vec::from_iter(state.stored_alarms().cloned());
+    let from = region("eu-west-1");
+    let unapplied = [
+        Command::RepeatRevocations {
+            from: from.clone(),
+            changes: state.lost_changes_after(None).cloned().collect(),
+        },
+        Command::FinishRevocations { from },
+        Command::AcknowledgeAlarms { seen: seen.clone() },
+    ];
+    let unapplied = unapplied.map(|command| hex::encode(encode(&command)) + "\n");
+    insta::assert_snapshot!(commands + &unapplied.concat() + &rows);
+
+    // An acknowledgement does not end an alarm that has grown since the operator saw it.
+    let mut log = Log { state, index: 220 };
+    (1..20).for_each(|number| log.run(raise(number)));
+    log.run(Command::AcknowledgeAlarms { seen });
+    let seen = Vec::from_iter(log.state.stored_alarms().cloned());
+    assert!(matches!(&seen[..], [alarm] if alarm.has_more && alarm.subjects.len() == 8));
+    log.run(Command::AcknowledgeAlarms { seen });
+    assert_eq!(log.state.stored_alarms().count(), 0);
+}

@@ -122,6 +122,7 @@ impl Stolen {
             tags: BTreeMap::new(),
             transitive_tags: Vec::new(),
             source_identity: None,
+            stamp: None,
             vouchers: vouchers.map(|region| (region, key)).collect(),
         };
         let id = "ASIASTOLENSTOLENSTOL".to_owned();

@@ -114,7 +114,10 @@ impl Checker {
             };
             revoked.map(|key| expected.remove(&key));
         }
-        if let Some(key) = records.access_keys.symmetric_difference(&expected).next() {
+        // A later home repeats a deletion without the rest of its change (rule 22).
+        let was_deleted = |key: &u64| self.sent.values().any(|it| it.as_ref() == Some(key));
+        let mut wrong = records.access_keys.symmetric_difference(&expected);
+        if let Some(key) = wrong.find(|key| !(expected.contains(key) && was_deleted(key))) {
             let text = format!("access key {key} in {name} contradicts the changes that it has");
             return broken("B8", text);
         }

@@ -219,9 +219,12 @@ pub(super) struct Alarms {
 }
 
 impl Alarms {
+    pub(super) fn count(&mut self, alarm: &Alarm) {
+        *self.counts.entry(alarm.name()).or_default() += 1;
+    }
+
     /// Remembers an alarm under every Region that it names.
     pub(super) fn add(&mut self, alarm: &Alarm, at: Timestamp) {
-        *self.counts.entry(alarm.name()).or_default() += 1;
         let text = format!("{}: {alarm}", at.to_rfc3339());
         let regions = regions(alarm);
         if regions.is_empty() {

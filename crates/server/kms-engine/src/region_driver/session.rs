@@ -9,7 +9,9 @@ mod stops;
 
 use kms_raft::Applied;
 use kms_region::{DirectoryResult, Holdings, Input, MAX_ITEMS, Machine, Message, Notary};
-use kms_state::{Command, ControlRecord, LeadershipId, Level, Origin, Proposal, SignedPosition};
+use kms_state::{
+    AlarmKind, Command, ControlRecord, LeadershipId, Level, Origin, Proposal, SignedPosition,
+};
 use kms_types::{Entropy, NodeId, ProposalId, Region, Timestamp};
 use std::{
     collections::BTreeMap,
@@ -89,6 +91,10 @@ pub(super) struct Session {
     noting_rollback: Arc<AtomicBool>,
     last_request: u64,
     alarms: Alarms,
+    /// Bounds the alarms of each kind that wait for the log.
+    alarm_proposals: BTreeMap<AlarmKind, Arc<Semaphore>>,
+    /// Lets one measurement of a peer's clocks wait for the log.
+    clock_proposal: Arc<Semaphore>,
     disturbances: Disturbances,
     refusals: Refusals,
     rotations: Rotations,
@@ -157,6 +163,8 @@ impl Session {
             noting_rollback: Arc::default(),
             last_request: 0,
             alarms: Alarms::default(),
+            alarm_proposals: BTreeMap::new(),
+            clock_proposal: Arc::new(Semaphore::new(1)),
             disturbances: driver.disturbances.clone(),
             refusals: Refusals::default(),
             rotations: Rotations::default(),
@@ -213,6 +221,7 @@ impl Session {
                 return;
             }
             self.carry_out_all();
+            self.record_peer_clock();
             self.publish_status();
         }
     }
@@ -286,6 +295,23 @@ impl Session {
             if let Some(input) = output.carry_out(self) {
                 self.feed(input);
             }
+        }
+    }
+
+    fn record_peer_clock(&mut self) {
+        let applied = self.applied.borrow().clone();
+        if let Ok(permit) = self.clock_proposal.clone().try_acquire_owned()
+            && let Some(command) = self.clocks.changed_offset(&applied)
+        {
+            let proposal = self.proposal(command);
+            let own = self.own.clone();
+            self.tasks.spawn(async move {
+                // After a failure, the next measurement is proposed instead.
+                own.propose(proposal).await;
+                tokio::time::sleep(LOOK_AGAIN).await;
+                drop(permit);
+                None
+            });
         }
     }
 

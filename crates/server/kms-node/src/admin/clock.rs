@@ -14,6 +14,8 @@ const MOST_NAMED: usize = 20;
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Far more than the time of a Region is old, and less than a signature may be off.
 const MOST_CLOCK_ERROR_MS: u64 = 60_000;
+/// A Region that starts reports the time at which it stopped, until its first tick.
+const MIN_DISAGREEMENT_MS: u64 = 3_000;
 
 /// What the Region's time is, and what of its work has fallen due and is not done.
 pub(super) fn reply(region: &Region, state: &State) -> pb::ClockReply {
@@ -73,15 +75,38 @@ pub(super) fn alarm(state: &State) -> Option<String> {
     })
 }
 
+/// Names the peers whose clocks are over a minute from this Region's.
+pub(super) fn peer_alarms(state: &State, now: Timestamp) -> impl Iterator<Item = String> {
+    let peers = state
+        .directory()
+        .into_iter()
+        .flat_map(|it| it.voters.keys());
+    peers.filter_map(move |peer| {
+        let offset = state.peer_clock_offset(peer)?;
+        (now.millis_since(offset.disagrees_since?) >= MIN_DISAGREEMENT_MS).then(|| {
+            format!(
+                "the clocks of {peer} are {} those of this Region: check time synchronization in \
+                 both",
+                describe_offset(offset.ahead_ms)
+            )
+        })
+    })
+}
+
+fn describe_offset(ahead_ms: i64) -> String {
+    let minutes = ahead_ms.unsigned_abs().saturating_add(30_000) / 60_000;
+    let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
+    format!("{minutes} min {side}")
+}
+
 /// The median hides one wrong clock until a second one is wrong. Which of the two is right, this
 /// node does not know.
 pub(super) fn own_alarm(error_ms: i64) -> Option<String> {
     (error_ms.unsigned_abs() > MOST_CLOCK_ERROR_MS).then(|| {
-        let minutes = (error_ms.unsigned_abs() + 30_000) / 60_000;
-        let side = if error_ms > 0 { "ahead of" } else { "behind" };
         format!(
-            "the clock of this node is {minutes} min {side} that of its Region: check time \
-             synchronization on all of the Region's nodes"
+            "the clock of this node is {} that of its Region: check time synchronization on all \
+             of the Region's nodes",
+            describe_offset(error_ms)
         )
     })
 }

@@ -63,6 +63,8 @@ impl Admin {
                     self.access_keys.keyring.signing(),
                 ))
                 .chain(clock::alarm(&state))
+                .chain(clock::peer_alarms(&state, self.group.record_time()))
+                .chain(super::stored_alarms::alarms(&state))
                 .chain(restricted.alarm())
                 .chain(super::failover::alarms(&state))
                 .chain(exposed)

@@ -121,6 +121,11 @@ impl RegionMetrics {
                 whole(count),
             );
         }
+        page.gauge(
+            "meridian_region_alarms_unacknowledged",
+            "Stored alarms about past events, which `meridian region acknowledge` ends.",
+            whole(state.stored_alarms().count() as u64),
+        );
         if let Some(days) = state.access_key_days_left() {
             page.gauge(
                 "meridian_access_key_days_left",

@@ -50,6 +50,7 @@ fn adopt(state: &mut State, index: u64, mut register: Register, record: &Control
     register.promised = register.promised.max(Some(record.version.epoch.clone()));
     register.committed = Some(record.clone());
     register.sequence = index;
+    state.note_change_of_home(&record);
     state.follow_record(&register, &record);
     state.follow_takeover(&record);
     state.put_register(record.key, register);

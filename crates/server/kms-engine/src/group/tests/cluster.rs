@@ -533,6 +533,12 @@ impl AdminHandler for TestAdmin {
     ) -> Result<admin::ChangeReply, AdminError> {
         Err(no_regions())
     }
+    async fn acknowledge_alarms(
+        &self,
+        _: admin::AcknowledgeAlarmsRequest,
+    ) -> Result<admin::ChangeReply, AdminError> {
+        Err(no_regions())
+    }
     async fn readmit_node(
         &self,
         _: admin::ReadmitNodeRequest,

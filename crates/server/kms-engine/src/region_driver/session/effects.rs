@@ -5,15 +5,21 @@ use kms_raft::blocking;
 use kms_region::{
     Alarm, Attachments, CarryOut, Delivery, DirectoryResult, Input, Message, Offer, Want,
 };
-use kms_state::{Command, PeerPositions, Proof, SignedPosition, State};
+use kms_state::{
+    AlarmKind, Command, Level, PeerPositions, Proof, SignedPosition, State, StoredAlarm,
+};
 use kms_types::Region;
-use tokio::time::Duration;
+use std::sync::Arc;
+use tokio::{sync::Semaphore, time::Duration};
 
 use super::{
     super::{handle::KeyResults, materials, signed_message::View},
     Session,
 };
 use crate::entropy::OsEntropy;
+
+/// A Region without a leader fails proposals at once.
+const ALARM_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl Session {
     /// What came with the messages of peers goes into the log with what they led to: their
@@ -43,6 +49,28 @@ impl Session {
                 command: Box::new(command),
             }
         }
+    }
+
+    /// The machine raises an alarm before it proposes the entry by which the event takes effect.
+    fn store_alarm(&mut self, kind: AlarmKind, subject: String) {
+        if self.view().state.has_alarm(kind, &subject) {
+            return;
+        }
+        // Further subjects would not be named anyway.
+        let permits = || Arc::new(Semaphore::new(StoredAlarm::MAX_SUBJECTS + 1));
+        let permits = self.alarm_proposals.entry(kind).or_insert_with(permits);
+        let Ok(permit) = permits.clone().try_acquire_owned() else {
+            return;
+        };
+        let proposal = self.proposal(Command::RaiseAlarm { kind, subject });
+        let own = self.own.clone();
+        self.tasks.spawn(async move {
+            while own.propose(proposal.clone()).await.is_none() {
+                tokio::time::sleep(ALARM_RETRY_PAUSE).await;
+            }
+            drop(permit);
+            None
+        });
     }
 
     pub(super) fn spawn_blocking(&mut self, work: impl FnOnce() -> Option<Input> + Send + 'static) {
@@ -174,7 +202,12 @@ impl CarryOut for Session {
 
     fn alarm(&mut self, alarm: Alarm) {
         tracing::warn!(%alarm, "alarm of the Region protocol");
-        self.alarms.add(&alarm, self.now());
+        self.alarms.count(&alarm);
+        let can_store = self.view().state.level() >= Level::STORED_ALARMS;
+        match alarm.to_store().filter(|_| can_store) {
+            Some((kind, subject)) => self.store_alarm(kind, subject),
+            None => self.alarms.add(&alarm, self.now()),
+        }
     }
 }
 
