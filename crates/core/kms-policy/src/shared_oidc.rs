@@ -1,5 +1,5 @@
 //! Identity providers whose issuer all of their customers share. A trust policy for one of them
-//! must name the customer, as IAM requires ("Identity-provider controls for shared OIDC providers").
+//! must name the customer, as IAM's identity-provider controls require.
 
 use kms_types::{AccountId, Principal, WebIdentity};
 

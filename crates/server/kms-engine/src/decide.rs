@@ -227,7 +227,7 @@ impl Decider {
     ) -> Result<(iam::Answer, Option<Epoch>), IamError> {
         let mut view = admitted;
         let mut ticket = None;
-        // The ticket's deadline ends the loop. A node that loses a race gets a turn from the leader.
+        // The ticket's deadline ends the loop. The leader gives the loser of a race a turn.
         loop {
             let pending = match self.prepare_iam(call, &view)? {
                 IamDecision::Answer(answer) => return Ok((answer, None)),

@@ -33,8 +33,8 @@ pub struct Session {
     /// The Regions whose word it rests on, with the keys that they signed with: the one that made
     /// it, and in a chain those that made the sessions before.
     pub vouchers: BTreeMap<Region, VerifyingKey>,
-    /// The Region that made its token, and that Region's stamp. A token has them beside its content,
-    /// whose form is fixed.
+    /// The Region that made its token, and that Region's stamp. A token has them beside its
+    /// content, whose form is fixed.
     #[serde(skip)]
     pub stamp: Option<(Region, ClockStamp)>,
 }

@@ -133,7 +133,7 @@ impl State {
         }
     }
 
-    /// Called once a whole copy has replaced the records of `earlier`, and the lost parts are known.
+    /// Called once a whole copy has replaced the records of `earlier`.
     pub(super) fn keep_lost_revocations(&mut self, earlier: &Self) {
         let own = earlier.identity();
         let (Some(key), Some(fork)) = (self.own_verifying_key(), own.fork_from(self.identity()))

@@ -205,8 +205,8 @@ impl AccessKeys {
         if !named.is_empty() {
             alarms.push(format!(
                 "any customer of a shared OIDC provider, such as any GitHub repository, can assume \
-                 these roles: {}{}. Add a condition that names yours, usually on the token's `sub`, \
-                 with `aws iam update-assume-role-policy`",
+                 these roles: {}{}. Add a condition that names yours, usually on the token's \
+                 `sub`, with `aws iam update-assume-role-policy`",
                 named.join(", "),
                 open_roles.next().map_or("", |_| " and more")
             ));
