@@ -119,7 +119,7 @@ def compare_with_observer(cluster, tmp_path, number):
             errors_s[f"observed {name} outage"] = seconds - observed
     broken = [check for check in report["checks"] if not check["held"]]
     assert all(check["name"].startswith("target: ") for check in broken), broken
-    assert result.returncode == bool(broken)
+    assert result.returncode == min((1 if check["outcome"] == "failed" else 3 for check in broken), default=0)
     assert (report["counts"]["failed_operations"] > 0) == bool(out & set(CRYPTO)) or "error" not in str(steps)
     # Stalls can explain an error only up to their own length.
     error_s = max(errors_s.values())

@@ -32,7 +32,7 @@ def test_the_status_of_17_regions_fits_a_terminal(binary, tmp_path, few_open_fil
             assert len(lines) <= 40 and max(map(len, lines)) <= 100, text
 
         def names_only_the_lost_peer():
-            text = meridian("region", "status", "--data-dir", cluster.data_dir).stdout
+            text = meridian("region", "status", "--data-dir", cluster.data_dir, check=False).stdout
             return text.count("to 15 of 16 peers") == text.count("  to sa-east-1") == 16
 
         wait_until(names_only_the_lost_peer, "`region status` sums up the peers that are in sync", every_s=1)

@@ -86,8 +86,9 @@ def test_text_of_callers_cannot_forge_lines_or_control_the_terminal(cluster):
 def test_safe_to_delete_succeeds_only_for_a_key_that_is_safe(cluster):
     unused, used, absent = new_key(cluster), new_key(cluster), "00000000-0000-4000-8000-000000000000"
     gateway(cluster, HOME).encrypt(KeyId=used, Plaintext=b"x")
-    for key, verdict, code in [(unused, "safe", 0), (used, "in use", 1), (absent, "unknown", 1)]:
-        in_words, in_json = (run(cluster, "key", "safe-to-delete", key, *flags) for flags in [(), ("--json",)])
+    for key, verdict, code in [(unused, "safe", 0), (used, "in use", 1), (absent, "unknown", 3)]:
+        question = ("key", "safe-to-delete", key, "--accept-idle")
+        in_words, in_json = (run(cluster, *question, *flags) for flags in [(), ("--json",)])
         assert (in_words.returncode, in_json.returncode) == (code, code), in_words.stdout
         assert in_words.stdout.startswith(verdict) and json.loads(in_json.stdout)["verdict"] == verdict
 
@@ -186,17 +187,18 @@ def filled(alone):
 def assert_complete(cluster, used, unused):
     assert len(lookup(cluster, ResourceName=used)) == 331
     assert run(cluster, "audit", "who", used, "--json").stderr == ""
-    assert run(cluster, "key", "safe-to-delete", unused).returncode == 0
+    assert run(cluster, "key", "safe-to-delete", unused, "--accept-idle").returncode == 0
 
 
 def assert_incomplete(cluster, used, unused):
     for words in [("audit", "who", used), ("audit", "tail")]:
         assert "damaged or missing" in run(cluster, *words).stdout, words
         result = run(cluster, *words, "--json")
+        assert result.returncode == 3
         assert json.loads(result.stdout)["complete"] is False and "damaged or missing" in result.stderr
     error = refused(lambda: lookup(cluster, ResourceName=used), "ServiceUnavailableException")
     assert "damaged or missing" in str(error)
-    verdict = as_json(cluster, "key", "safe-to-delete", unused)
+    verdict = as_json(cluster, "key", "safe-to-delete", unused, "--accept-idle")
     assert verdict["verdict"] == "unknown" and "damaged or missing" in verdict["unknown"][0]
 
 
@@ -209,6 +211,8 @@ def test_a_missing_file_is_reported_until_it_is_back(alone, filled, which, tmp_p
         assert_incomplete(alone, used, unused)
         later = datetime.datetime.now(datetime.UTC) + datetime.timedelta(minutes=1)
         assert trail(alone).lookup_events(StartTime=later)["Events"] == [], "other times can still be searched"
+        time.sleep(2)
+        assert run(alone, "audit", "who", used, "--since", "1s").returncode == 0
     finally:
         for path in moved:
             shutil.move(path, folder)
@@ -259,8 +263,8 @@ def test_the_use_of_a_key_survives_the_disk_of_a_quiet_node(two_regions):
     cluster.wait_ready()
     assert [event["EventName"] for event in lookup(cluster, ResourceName=used)].count("Encrypt") == 1
     assert as_json(cluster, "key", "safe-to-delete", used)["verdict"] == "in use"
-    assert as_json(cluster, "key", "safe-to-delete", unused)["verdict"] == "unknown"
-    assert run(cluster, "key", "safe-to-delete", unused, "--ignore-former-nodes").returncode == 0
+    assert as_json(cluster, "key", "safe-to-delete", unused, "--accept-idle")["verdict"] == "unknown"
+    assert run(cluster, "key", "safe-to-delete", unused, "--accept-idle", "--ignore-former-nodes").returncode == 0
 
 
 @pytest.fixture
@@ -282,7 +286,7 @@ def test_verify_fails_for_a_log_that_it_could_not_check(two_nodes):
     for remembered in (cluster.data_dir / OTHER / "node-1" / "data" / "remembered").iterdir():
         shutil.rmtree(remembered)
     unchecked = run(cluster, "audit", "verify")
-    assert unchecked.returncode == 1 and "Not checked" in unchecked.stdout
+    assert unchecked.returncode == 3 and "Not checked" in unchecked.stdout
     shutil.rmtree(cluster.data_dir / HOME / "node-1" / "data" / "audit")
     absent = run(cluster, "audit", "verify")
-    assert absent.returncode == 1 and "has no log" in absent.stdout
+    assert absent.returncode == 3 and "has no log" in absent.stdout

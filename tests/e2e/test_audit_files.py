@@ -105,14 +105,15 @@ def test_a_lost_machine_does_not_take_its_records_with_it(cluster, key, tmp_path
     copies = lambda: [full_files(path) for path in (cluster.data_dir / HOME).glob("*/data/audit-copies/1")]  # noqa: E731
     wait_until(lambda: full_files(own) in copies(), "another node has a copy of each full file")
     cluster.kill(f"{HOME}/1")
-    found = audit(cluster, "who", key)
+    found = audit(cluster, "who", key, check=False)
     calls = sum(use["done"].get("Encrypt", 0) for use in found["uses"])
     assert calls > 100
     [unseen] = found["unseen"]
     assert unseen["node"] == 1 and "from a copy" in unseen["why"]
     verdict = meridian("key", "safe-to-delete", key, "--data-dir", cluster.data_dir, "--json", check=False)
     assert json.loads(verdict.stdout)["verdict"] != "safe"
-    assert "Not searched: the records of node 1" in meridian("audit", "tail", "--data-dir", cluster.data_dir, "--json").stderr
+    tail = meridian("audit", "tail", "--data-dir", cluster.data_dir, "--json", check=False)
+    assert tail.returncode == 3 and "Not searched: the records of node 1" in tail.stderr
 
     copy = max((cluster.data_dir / HOME).glob("*/data/audit-copies/1"), key=lambda path: len(full_files(path)))
     event = json.loads(whole_lines(files_in(copy)[-1])[0])["eventID"]
@@ -150,7 +151,8 @@ def copied_calls(cluster, holder: int, number: int) -> int:
 def test_the_records_of_nodes_that_were_replaced_or_removed_stay_in_the_answers(three):
     copies = lambda holder, folder: files_in(three.data_dir / HOME, f"node-{holder}/data/audit-copies/{folder}/*")  # noqa: E731
     key = node(three, HOME, 2).create_key()["KeyMetadata"]["KeyId"]
-    calls = lambda: sum(use["done"].get("Encrypt", 0) for use in audit(three, "who", key)["uses"])  # noqa: E731
+    who = lambda: audit(three, "who", key, check=False)  # noqa: E731
+    calls = lambda: sum(use["done"].get("Encrypt", 0) for use in who()["uses"])  # noqa: E731
     for number in (1, 3):
         fill_a_file(three, number, key)
     wait_until(lambda: copies(2, 1) and copies(1, 3), "the next node has a copy")
@@ -164,7 +166,7 @@ def test_the_records_of_nodes_that_were_replaced_or_removed_stay_in_the_answers(
     meridian("node", "replace", 1, "--in", HOME, "--data-dir", three.data_dir)
     three.wait_ready()
     assert calls() == 400
-    [unseen] = audit(three, "who", key)["unseen"]
+    [unseen] = who()["unseen"]
     assert (unseen["node"], unseen["former"]) == (1, True)
     trail = client("cloudtrail", three.gateway(), HOME, CREDENTIALS, Config())
     wanted = {"AttributeKey": "EventId", "AttributeValue": json.loads(lines[-1])["eventID"]}

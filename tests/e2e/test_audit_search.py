@@ -20,7 +20,8 @@ def audit(cluster, *words, check=True):
 
 
 def safe_to_delete(cluster, key) -> dict:
-    return json.loads(meridian("key", "safe-to-delete", key, "--data-dir", cluster.data_dir, "--json", check=False).stdout)
+    flags = ["--accept-idle", "--data-dir", cluster.data_dir, "--json"]
+    return json.loads(meridian("key", "safe-to-delete", key, *flags, check=False).stdout)
 
 
 def events_client(cluster, credentials, region=HOME):
@@ -82,7 +83,7 @@ def test_refusals_and_newest_records_are_found_by_what_they_are_about(cluster, k
 def test_a_key_is_called_safe_only_when_everybody_was_asked(cluster, key):
     kms = gateway(cluster, HOME)
     unused = kms.create_key()["KeyMetadata"]["KeyId"]
-    assert audit(cluster, "key", "safe-to-delete", unused)["verdict"] == "safe"
+    assert audit(cluster, "key", "safe-to-delete", unused, "--accept-idle")["verdict"] == "safe"
     used = safe_to_delete(cluster, key)
     assert used["verdict"] == "in use" and used["aliases"] == ["alias/audited"]
     # The statement that is offered does what it says.
@@ -92,7 +93,7 @@ def test_a_key_is_called_safe_only_when_everybody_was_asked(cluster, key):
     refused(lambda: kms.schedule_key_deletion(KeyId=key, PendingWindowInDays=7), "AccessDeniedException")
     # One address leads to one Region, and the others may have used the key.
     access = cluster.operator_access(views(cluster)[HOME]["members"][0]["cluster"])
-    alone = meridian("key", "safe-to-delete", unused, *access, "--json", check=False)
+    alone = meridian("key", "safe-to-delete", unused, "--accept-idle", *access, "--json", check=False)
     assert json.loads(alone.stdout)["verdict"] == "unknown" and SECOND in alone.stdout
     follower = next(n for n in cluster.region(HOME)["nodes"] if n["id"] != cluster.region(HOME)["leader"])["id"]
     cluster.kill(f"{HOME}/{follower}")

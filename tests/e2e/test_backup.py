@@ -129,7 +129,8 @@ def test_a_region_comes_back_from_a_backup_that_was_taken_while_it_served(cluste
     assert backup.name.startswith(f"{REGION}-") and backup.stat().st_size == taken["bytes"]
     assert backup.stat().st_mode & 0o077 == 0
     shown = json.loads(meridian("backup", "show", backup, "--json").stdout)
-    verified = json.loads(meridian("backup", "verify", backup, "--key", key, "--json").stdout)
+    ca = cluster.data_dir / "pki" / "ca.pem"
+    verified = json.loads(meridian("backup", "verify", backup, "--key", key, "--ca", ca, "--json").stdout)
     assert shown == taken["about"] == verified["about"]
     assert shown["keys"] >= len(before["ids"]) + len(acknowledged)
     assert verified["materials"] > shown["keys"], "a rotated key has two"

@@ -39,7 +39,8 @@ def test_an_unknown_authority_fails_both_checks_unless_it_is_accepted(binary, tm
         first_kit = site.kit
         site.replace_authority()
         assert "made no new kit" in site.run("kit", "replace", "--kit", first_kit, "--output", site.kit.parent).stderr
-        verified = site.json(*checks(site)[0])
+        assert site.run(*checks(site)[0], check=False).returncode == 3
+        verified = site.json(*checks(site)[0], "--accept-unknown-authority")
         assert verified["authenticity"] == "signed" and "that this kit replaces" in verified["doubt"]
         assert "that this kit replaces" in site.run(*checks(site)[1]).stderr
         # This kit still decrypts the backup, but has forgotten the first authority.

@@ -48,7 +48,7 @@ def restored(cluster):
 
 
 def leader(cluster) -> dict:
-    return json.loads(meridian("region", "status", "--data-dir", cluster.data_dir, "--json").stdout)[0]
+    return json.loads(meridian("region", "status", "--data-dir", cluster.data_dir, "--json", check=False).stdout)[0]
 
 
 def wait_saved(status):
@@ -82,7 +82,8 @@ def test_a_region_that_is_lost_loses_seconds(cluster, restored, key, folder):
     cluster.down()
     restored.lose_disks(1, 2, 3)
     restored.by_themselves(1)
-    verified = json.loads(meridian("backup", "verify", folder, "--key", key, "--json").stdout)
+    ca = cluster.data_dir / "pki" / "ca.pem"
+    verified = json.loads(meridian("backup", "verify", folder, "--key", key, "--ca", ca, "--json").stdout)
     assert verified["left_out"] == [] and verified["about"]["keys"] == 3
     arguments = [folder, "--key", key]
     restored.renew_identity(*arguments)
@@ -115,7 +116,8 @@ def test_backups_are_kept_in_s3_and_read_from_there(cluster, restored, key, monk
         assert taken["removed"] == 1 and taken["file"].startswith(f"{place}/{REGION}-")
         assert s3.names() == [taken["file"].removeprefix("s3://backups/")]
         assert json.loads(backup("show", taken["file"]).stdout) == taken["about"]
-        assert json.loads(backup("verify", place, "--key", key).stdout)["about"] == taken["about"]
+        ca = cluster.data_dir / "pki" / "ca.pem"
+        assert json.loads(backup("verify", place, "--key", key, "--ca", ca).stdout)["about"] == taken["about"]
         cluster.down()
         restored.lose_disks(1)
         restored.by_themselves(1)
@@ -135,7 +137,7 @@ def test_backups_are_kept_in_s3_and_read_from_there(cluster, restored, key, monk
         assert s3.refused == []
         monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
         wrong = meridian("backup", "show", place, check=False)
-        assert wrong.returncode == 1 and "SignatureDoesNotMatch" in wrong.stderr
+        assert wrong.returncode == 3 and "SignatureDoesNotMatch" in wrong.stderr
 
 
 @pytest.mark.full

@@ -21,7 +21,7 @@ def test_another_server_gets_the_same_calls(cluster, tmp_path):
     assert [(line["name"], line["failed"]) for line in figures["against"]] == [("Encrypt", 0), ("Decrypt", 0), ("CreateKey", 0)]
     assert keys() > before
     wrong = meridian("bench", "--against", "https://127.0.0.1:1", "--data-dir", tmp_path, check=False)
-    assert wrong.returncode == 1 and "http://HOST:PORT" in wrong.stderr
+    assert wrong.returncode == 2 and "http://HOST:PORT" in wrong.stderr
 
 
 def test_an_operation_that_outlasts_the_period_is_still_measured(binary, tmp_path):

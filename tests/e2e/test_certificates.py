@@ -127,9 +127,9 @@ def test_an_operator_whose_certificate_is_revoked_is_heard_by_nobody(cluster, tm
     assert wrong.returncode == 1 and "meridian node remove" in wrong.stderr
     revoked = meridian("cert", "revoke", tmp_path / "ann.pem", "--data-dir", cluster.data_dir, "--json")
     assert [answer["revoked"] for answer in json.loads(revoked.stdout)] == [True]
-    for command in (["region", "status"], ["node", "snapshot"], ["region", "upgrade"]):
+    for command, code in ((["region", "status"], 3), (["node", "snapshot"], 1), (["region", "upgrade"], 1)):
         refused = meridian(*command, *as_ann, check=False)
-        assert refused.returncode == 1 and "is revoked" in refused.stderr, refused.stderr
+        assert refused.returncode == code and "is revoked" in refused.stderr, refused.stderr
     # Renewed for the same key it stays so.
     meridian("cert", "renew", tmp_path / "ann.pem", "--ca-dir", pki)
     assert "is revoked" in meridian("region", "status", *as_ann, check=False).stderr

@@ -31,7 +31,7 @@ def test_a_recent_use_in_the_slower_region_prevents_a_deletion(cluster):
     kms = gateway(cluster, SLOW)
     used, unused = (kms.create_key()["KeyMetadata"]["KeyId"] for _ in range(2))
     kms.encrypt(KeyId=used, Plaintext=b"a")
-    flags = ["--unused-for", "2m", "--json", "--data-dir", cluster.data_dir]
+    flags = ["--unused-for", "2m", "--accept-idle", "--json", "--data-dir", cluster.data_dir]
     for key, verdict in ((used, "in use"), (unused, "safe")):
         assert json.loads(meridian("key", "safe-to-delete", key, *flags, check=False).stdout)["verdict"] == verdict
 
@@ -62,7 +62,10 @@ def set_clock(cluster, region, ahead_s):
 
 
 def query(cluster, *words):
-    return json.loads(meridian(*words, "--json", "--data-dir", cluster.data_dir).stdout)
+    done = meridian(*words, "--json", "--data-dir", cluster.data_dir, check=False)
+    answer = json.loads(done.stdout)
+    assert done.returncode == (0 if answer.get("complete", True) else 3), done.stderr
+    return answer
 
 
 @pytest.fixture

@@ -120,7 +120,7 @@ def test_key_list_reports_a_key_that_it_cannot_describe(own):
     hidden = document([allow, {**allow, "Effect": "Deny", "Action": "kms:DescribeKey"}])
     key = kms(own, THIRD).create_key(Policy=hidden)["KeyMetadata"]["KeyId"]
     result = run(own, "key", "list", "--region", THIRD)
-    assert result.returncode == 1 and re.search(rf"{key}.*\n.*AccessDenied", result.stdout)
+    assert result.returncode == 3 and re.search(rf"{key}.*\n.*AccessDenied", result.stdout)
 
 
 def test_explain_expands_short_names_unless_they_are_ambiguous(own, ann, payments):
@@ -170,7 +170,7 @@ def test_explain_finds_the_denied_half_of_a_re_encryption(own, ann, payments):
 def test_status_is_unknown_for_regions_that_were_not_checked(own):
     access = own.operator_access(answer(own, "region", "status", "--in", FIRST)[0]["members"][0]["cluster"])
     result = meridian("status", "--json", *access, check=False)
-    assert (result.returncode, json.loads(result.stdout)["regions"][SECOND]["health"]) == (1, "unknown")
+    assert (result.returncode, json.loads(result.stdout)["regions"][SECOND]["health"]) == (3, "unknown")
 
 
 def test_a_lost_region_is_reported_and_promoted_away_from(own):

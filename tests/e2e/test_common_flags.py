@@ -21,7 +21,8 @@ def test_every_built_in_drill_runs_by_name_and_takes_lost_if_it_loses_a_region(b
             # A Region that the cluster lacks ends the drill before any node starts.
             said = meridian("drill", *command, "--lost", "sa-east-1", "--store", tmp_path, check=False)
             expected = f"`sa-east-1` to be `{LOST_PARTS[name]}`" if name in LOST_PARTS else "--lost: "
-            assert said.returncode == 1 and expected in said.stderr, (name, said.stderr)
+            assert said.returncode == (1 if name in LOST_PARTS else 2), (name, said.stderr)
+            assert expected in said.stderr, (name, said.stderr)
     assert "leader-loss" in meridian("drill", "leader-los", check=False).stderr
 
 

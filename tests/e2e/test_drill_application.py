@@ -39,7 +39,7 @@ def drill(directory, name, *flags, expect):
         text=True,
         timeout=600,
     )
-    assert done.returncode == expect, done.stderr[-3000:] + drills.why(done)
+    assert done.returncode == drills.exit_code(done, expect), done.stderr[-3000:] + drills.why(done)
     assert programs.left_behind(directory) == []
     return json.loads(done.stdout)
 

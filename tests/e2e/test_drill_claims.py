@@ -75,7 +75,7 @@ class Ledger:
             self.report, self.printed = json.loads((self.latest / "report.json").read_text()), done.stdout
             assert programs.left_behind(self.directory) == []
             drills.require_outcome(self.report, outcome)
-            assert done.returncode == int(outcome != "passed")
+            assert done.returncode == {"passed": 0, "failed": 1, "inconclusive": 3}[outcome]
 
         until_judged(case)
         self.name = first_name

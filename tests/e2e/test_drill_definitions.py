@@ -83,7 +83,7 @@ def test_interrupted_drill_mends_a_running_cluster(cluster, tmp_path, sent):
     with Running(tmp_path / "store", file, "--use-running", "--data-dir", cluster.data_dir) as running:
         running.until("step 5 of 5")
         code, printed = running.interrupt(sent)
-    assert code == 1 and "INTERRUPTED" in printed
+    assert code == 3 and "INTERRUPTED" in printed
     report = interrupted(tmp_path / "store" / "ours" / "latest")
     assert held(report, "what the drill broke is mended")
     assert [step["outcome"] for step in report["steps"]] == ["done"] * 4 + ["interrupted"]
@@ -101,7 +101,7 @@ def test_interrupted_drill_leaves_no_process(binary, tmp_path):
     with Running(tmp_path / "store", definition(tmp_path / "ours.toml", '{ hold = "10m" }'), "--nodes", 1) as running:
         running.until("step 1 of 1")
         assert len(processes_under(tmp_path)) >= 4
-        assert running.interrupt(signal.SIGTERM)[0] == 1
+        assert running.interrupt(signal.SIGTERM)[0] == 3
     assert processes_under(tmp_path) == []
     interrupted(tmp_path / "store" / "ours" / "latest")
 
@@ -109,7 +109,7 @@ def test_interrupted_drill_leaves_no_process(binary, tmp_path):
 def test_drill_that_is_interrupted_before_its_first_step_leaves_a_report(binary, tmp_path):
     with Running(tmp_path / "store", definition(tmp_path / "ours.toml", '{ hold = "10m" }')) as running:
         running.until("starting 3 Regions")
-        assert running.interrupt(signal.SIGINT)[0] == 1
+        assert running.interrupt(signal.SIGINT)[0] == 3
     assert processes_under(tmp_path) == []
     assert interrupted(tmp_path / "store" / "ours" / "latest")["steps"] == []
 

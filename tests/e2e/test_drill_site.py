@@ -282,7 +282,7 @@ def test_every_node_runs_after_a_signal_at_any_step(cluster, game_day, undo_file
     assert undo_files() == []
     if sent != signal.SIGKILL:
         report = json.loads((tmp_path / "store/ours/latest/report.json").read_text())
-        assert code == 1 and report["verdict"] == "interrupted" and held(report, "what the drill broke")
+        assert code == 3 and report["verdict"] == "interrupted" and held(report, "what the drill broke")
 
 
 @pytest.mark.slow

@@ -150,7 +150,7 @@ def test_a_drill_has_every_option_and_is_inconclusive_if_a_fault_hits_nothing(cl
     for sample in SAMPLES:
         value = sample["step"] | sample["options"] if sample["options"] else sample["step"]
         steps += [{sample["fault"]: value}, {"heal-step": len(steps) + 1}]
-    report = drill(tmp_path / "store", write_drill(tmp_path, *steps), *on(cluster), expect=1)
+    report = drill(tmp_path / "store", write_drill(tmp_path, *steps), *on(cluster), expect=3)
     assert_samples([window["fault"] for window in report["faults"]])
     assert report["outcome"] == "inconclusive", report["checks"]
     assert all("hit nothing" in check["detail"] for check in report["checks"] if not check["held"])

@@ -297,7 +297,7 @@ def test_clocks_that_are_all_wrong_destroy_no_key(faulty):
         "the clocks show a time that nobody confirms",
     )
     assert jumped["falls_due"] == [f"key {key} is destroyed"]
-    status = meridian("region", "status", "--data-dir", faulty.data_dir).stdout
+    status = meridian("region", "status", "--data-dir", faulty.data_dir, check=False).stdout
     assert "jumped 19" in status, status
     time.sleep(2.5)
     faulty.local("skew", EU, "0")

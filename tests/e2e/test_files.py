@@ -143,12 +143,12 @@ def test_what_is_refused_leaves_nothing(cluster, key, run, tmp_path):
     run("encrypt", text, "--key", key)
     other = gateway(cluster, HOME).create_key()["KeyMetadata"]["KeyId"]
 
-    def refused(said: str, *words):
+    def refused(said: str, *words, code: int = 1):
         result = run(*words, check=False)
-        assert result.returncode == 1 and said in result.stderr, result.stderr
+        assert result.returncode == code and said in result.stderr, result.stderr
 
     refused("exists: pass --force", "encrypt", text, "--key", key)
-    refused("--any-key", "decrypt", sealed, "--output", tmp_path / "x")
+    refused("--any-key", "decrypt", sealed, "--output", tmp_path / "x", code=2)
     refused("none of these keys", "decrypt", sealed, "--key", other, "--output", tmp_path / "x")
     refused("not contain of=test", "decrypt", sealed, "--any-key", "--context", "of=test", "--output", tmp_path / "x")
     refused("NotFoundException", "encrypt", text, "--key", "alias/none", "--output", tmp_path / "x")

@@ -40,12 +40,9 @@ def test_an_evicted_region_is_an_alarm_until_it_is_readmitted(tmp_path):
     with Production(tmp_path, scheduled_backups=False) as site:
         key, (name, leaked) = site.create_key(EAST, WEST), site.create_user(EAST)
         blob = site.encrypt(EAST, key)
-        assert (
-            "were not checked"
-            in site.run(
-                "status", "--if-lost", variables=dict.fromkeys(("AWS_ACCESS_KEY_ID", "AWS_SHARED_CREDENTIALS_FILE"), "")
-            ).stdout
-        )
+        no_credentials = dict.fromkeys(("AWS_ACCESS_KEY_ID", "AWS_SHARED_CREDENTIALS_FILE"), "")
+        unchecked = site.run("status", "--if-lost", variables=no_credentials, check=False)
+        assert unchecked.returncode == 3 and "were not checked" in unchecked.stdout
         assert "is not evicted" in site.fails(*READMIT, "--keep-out", "--confirm", WEST)
         assert " ".join(READMIT) in evict(site)
         regions = site.json("status", check=False)["regions"]

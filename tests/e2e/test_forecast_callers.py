@@ -10,7 +10,7 @@ from harness.production import EAST, WEST, Production, outcome, until
 
 def forecast(site, *flags, code):
     """Returns the JSON and the text."""
-    words = ["status", "--if-lost", EAST, *flags]
+    words = ["status", "--if-lost", EAST, "--allow-unchecked", "access", *flags]
     done = site.run(*words, "--json", check=False)
     assert done.returncode == code, done.stdout + done.stderr
     return json.loads(done.stdout), site.run(*words, check=False).stdout
@@ -24,7 +24,7 @@ def session(answer):
     return tuple(answer["Credentials"][name] for name in ("AccessKeyId", "SecretAccessKey", "SessionToken"))
 
 
-def test_what_cannot_be_judged_is_named_and_keeps_the_exit_code(tmp_path):
+def test_what_cannot_be_judged_is_named_and_is_not_good(tmp_path):
     with Production(tmp_path, {EAST: 3, WEST: 1, "ap-southeast-2": 1}, scheduled_backups=False) as site:
         answer, text = forecast(site, code=0)
         assert not answer["callers_checked"] and "callers of the last day were NOT checked" in text
@@ -44,13 +44,14 @@ def test_what_cannot_be_judged_is_named_and_keeps_the_exit_code(tmp_path):
         made = site.client("sts", WEST, user).assume_role(RoleArn=role, RoleSessionName="job", Policy=pinned)
         site.kms(EAST, session(made)).encrypt(KeyId=key, Plaintext=b"order")
         assert outcome(site.kms(WEST, session(made)).encrypt, KeyId=key, Plaintext=b"a") == "AccessDeniedException"
-        answer, text = forecast(site, code=0)
+        answer, text = forecast(site, code=3)
         assert not answer["callers_checked"] and "only PARTLY checked" in text
+        assert forecast(site, "--allow-unchecked", "callers", code=0)[0]["verdict"] == "survives"
         assert f"Not judged: {role}, 1 request: some sessions of the role have a session policy" in text
 
         site.of(EAST)[2].kill()
         until("ok", site.kms(EAST).list_keys)
-        assert "the log of node 3 of us-east-1 may be incomplete" in forecast(site, code=0)[1]
+        assert "the log of node 3 of us-east-1 may be incomplete" in forecast(site, code=3)[1]
 
 
 def test_an_issuer_that_only_the_lost_region_has_warns_until_it_is_used(tmp_path):

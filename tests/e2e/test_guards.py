@@ -68,7 +68,7 @@ def test_a_removal_that_waits_for_another_region_is_listed_and_withdrawn(regions
     )
     pending = views(regions)[HOME]["directory"]["pending"]
     assert pending == {"change": f"{THIRD} is removed", "proposer": HOME}
-    assert f"{THIRD} is removed as soon as enough Regions respond" in operator(regions, "status").stdout
+    assert f"{THIRD} is removed as soon as enough Regions respond" in operator(regions, "status", check=False).stdout
 
     operator(regions, "withdraw", "--in", HOME)
     assert views(regions)[HOME]["directory"]["pending"] is None

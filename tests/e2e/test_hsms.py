@@ -90,7 +90,8 @@ def test_the_check_fails_unless_it_finds_a_feature_and_finishes(tokens, monkeypa
     monkeypatch.setenv("PIN", "mistyped")
     results["the PIN was rejected"] = check(tokens.module)
     for text, result in results.items():
-        assert result.returncode == 1 and text in result.stdout + result.stderr
+        assert result.returncode == (1 if "not supported" in text or "no token" in text else 3), text
+        assert text in result.stdout + result.stderr
     assert tokens.wrong_pins() == 1
 
 
@@ -148,5 +149,5 @@ def test_a_tpm_holds_the_root_key(deploy, tmp_path, monkeypatch):
         # The TPM has three slots for objects, so a node that leaked one would not start this often.
         for _ in range(4):
             assert restart(machines).decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"kept"
-        assert f"held by tokens {LABEL}" in machines.operator("region", "status").stdout
+        assert f"held by tokens {LABEL}" in machines.operator("region", "status", check=False).stdout
         machines.end()

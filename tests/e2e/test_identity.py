@@ -454,7 +454,7 @@ def test_status_shows_the_home_and_the_lag(cluster):
     iam(cluster).delete_group(GroupName="status-group")
 
     def caught_up():
-        views = json.loads(meridian("region", "status", "--data-dir", cluster.data_dir, "--json").stdout)
+        views = json.loads(meridian("region", "status", "--data-dir", cluster.data_dir, "--json", check=False).stdout)
         found = {view["region"]: view["identity"] for view in views if view["role"] == "leader"}
         assert all(identity["home"] == HOME for identity in found.values())
         sequences = {identity["sequence"] for identity in found.values()}

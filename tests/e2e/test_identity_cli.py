@@ -94,7 +94,7 @@ def on_every_node(cluster, region, credentials, blob) -> set[str]:
 
 
 def identities(cluster) -> dict:
-    views = json.loads(meridian("region", "status", "--data-dir", cluster.data_dir, "--json").stdout)
+    views = json.loads(meridian("region", "status", "--data-dir", cluster.data_dir, "--json", check=False).stdout)
     return {view["region"]: view["identity"] for view in views if view["role"] == "leader"}
 
 

@@ -90,7 +90,7 @@ def test_sync_copies_settings_with_the_region_substituted(cluster, env, key):
     assert sync(env, alias)["changes"] == []
 
 
-@pytest.mark.parametrize(("action", "code"), [("kms:ScheduleKeyDeletion", 0), ("kms:Decr*", 1)])
+@pytest.mark.parametrize(("action", "code"), [("kms:ScheduleKeyDeletion", 0), ("kms:Decr*", 3)])
 def test_a_shared_deny_on_the_key_type_is_doubted_only_if_clients_need_the_action(cluster, env, key, action, code):
     when = {"StringEquals": {"kms:MultiRegionKeyType": "PRIMARY"}}
     policy = identities.document([ADMIN, {**ADMIN, "Effect": "Deny", "Action": action, "Condition": when}])
@@ -141,7 +141,7 @@ def test_sync_of_all_keys_widens_access_only_with_the_flag(own_cluster):
         other.create_alias(AliasName=name, TargetKeyId=there)
     every = ["sync", "--all", "--from", HOME]
     assert "--confirm all" in run(env, *every, code=1)
-    assert "check --to" in run(env, *every, "--plan", "--allow-widening", "--to", f"{OTHER},{THIRD}", code=1)
+    assert "check --to" in run(env, *every, "--plan", "--allow-widening", "--to", f"{OTHER},{THIRD}", code=3)
     every += ["--confirm", "all"]
     assert run(env, *every, "--json", code=1)["withheld"] == 1
     assert other.list_grants(KeyId=first)["Grants"] == []
@@ -201,7 +201,7 @@ def test_policies_are_compared_by_their_decisions_in_their_own_regions(cluster, 
     gateway(cluster, OTHER).encrypt(KeyId=key, Plaintext=b"a")
     allow(OTHER, HOME, "kms:Encrypt", "kms:Decrypt")
     assert kinds(env, key) == ["policy"]
-    assert "treats the Regions differently" in sync(env, key)["skipped"][0]["reason"]
+    assert "treats the Regions differently" in sync(env, key, code=1)["skipped"][0]["reason"]
 
 
 def test_sync_does_not_lock_the_caller_out(cluster, env, key):
@@ -217,10 +217,10 @@ def test_a_region_that_cannot_be_read_is_never_reported_as_the_same(cluster, env
     key = multi_region_key(cluster, HOME, OTHER, THIRD)
     # This node refuses requests that are signed for another Region.
     broken = ["--endpoint", f"{THIRD}={cluster.api(OTHER, 1)}"]
-    report = run(env, "diff", key, *broken, "--json", code=1)
+    report = run(env, "diff", key, *broken, "--json", code=3)
     assert (report["verdict"], report["complete"]) == ("unknown", False)
     tag(gateway(cluster, HOME), key, team="a")
-    plan = sync(env, key, *broken, code=1)
+    plan = sync(env, key, *broken, code=3)
     assert [(change["region"], change["status"]) for change in plan["changes"]] == [(OTHER, "applied")]
     assert list(plan["unchecked"]) == [THIRD]
     assert sync(env, key, "--to", OTHER)["changes"] == []
@@ -249,8 +249,8 @@ def test_the_key_commands_name_their_target_alike(cluster, env, key):
         sync(elsewhere, key, *flags)
         run(elsewhere, "diff", key, *flags)
         assert key in meridian("key", "list", *flags, env=elsewhere, check=False).stdout
-    assert "127.0.0.1:1" in run(elsewhere, "diff", key, code=1), "a variable does not make the caller root"
-    assert f"no endpoint for {OTHER}" in run(env, "list", "--in", OTHER, "--endpoint", f"{HOME}={url}", code=1)
+    assert "127.0.0.1:1" in run(elsewhere, "diff", key, code=3), "a variable does not make the caller root"
+    assert f"no endpoint for {OTHER}" in run(env, "list", "--in", OTHER, "--endpoint", f"{HOME}={url}", code=2)
     both = meridian("key", "list", "--endpoint", url, "--endpoint", f"{OTHER}={url}", "--json", env=env, check=False)
     assert {it["region"] for it in json.loads(both.stdout)["keys"]} == {HOME, OTHER}
     run(env, "diff", key, "--data-dir", cluster.data_dir, "--endpoint", url, code=2)
@@ -265,7 +265,7 @@ def test_all_searches_every_region_of_a_named_cluster(own_cluster, env):
     assert "local up" in run(env, "sync", "--all", "--from", OTHER, "--plan", *flags, code=1)
     listed = meridian("key", "list", "--json", *flags, env=env, check=False)
     answer = json.loads(listed.stdout)
-    assert (listed.returncode, answer["complete"], answer["keys"]) == (1, False, [])
+    assert (listed.returncode, answer["complete"], answer["keys"]) == (3, False, [])
     assert "local up" in answer["errors"][0]
 
 
@@ -283,8 +283,8 @@ def test_an_operator_directory_supplies_the_only_endpoints(env, tmp_path):
         assert run(env | east, "list", "--json", *flags)["regions"] == [EAST]
         assert key in run(env | east | {"AWS_CA_BUNDLE": ""}, "list", "--in", WEST, *flags)
         site.kill(WEST)
-        assert "none of its nodes serves" in run(env | east, "list", "--in", WEST, *flags, code=1)
-        unchecked = run(env, "diff", "--all", "--json", *flags, code=1)["unchecked"]
+        assert "none of its nodes serves" in run(env | east, "list", "--in", WEST, *flags, code=3)
+        unchecked = run(env, "diff", "--all", "--json", *flags, code=3)["unchecked"]
         assert "none of its nodes serves" in unchecked[WEST]
 
 

@@ -192,7 +192,7 @@ def test_mistakes_change_nothing(regions: Cluster) -> None:
         (["stop", "alias/twice"], 1, "different keys"),
         (["stop", "alias/missing"], 1, "cannot find the key"),
         (["stop", "mrk-" + "0" * 32], 1, "no Region has key"),
-        (["stop", "payments"], 1, "is not a key id"),
+        (["stop", "payments"], 2, "is not a key id"),
         (["bound", keys[HOME]["KeyId"], "1s"], 2, "between 2s and 24h"),
     ]:
         result = meridian("key", *arguments, "--data-dir", regions.data_dir, check=False)

@@ -164,7 +164,7 @@ def test_a_slow_fallback_behind_a_silent_region_is_healthy(scripted, delay_s):
 )
 def test_a_wrong_key_is_explained(binary, key, advice):
     result = meridian("kubernetes-plugin", "--key", key, "--endpoint=http://127.0.0.1:9", check=False)
-    assert result.returncode == 1 and advice in result.stderr
+    assert result.returncode == 2 and advice in result.stderr
 
 
 SECRETS = "/api/v1/namespaces/default/secrets"

@@ -65,7 +65,10 @@ def test_the_level_rises_when_no_member_and_no_date_holds_it_back(binary, tmp_pa
 
         restart(site, [three, *site.of(WITNESS)], NEXT, uptime_s=1)
         wait_until(lambda: [status(site, it)["level"] for it in (EAST, WITNESS)] == [NEXT, NEXT], "the level rises")
-        wait_until(lambda: all(it["level"] == NEXT for it in site.json("region", "status", *site.at(three))), "node 3")
+        wait_until(
+            lambda: all(it["level"] == NEXT for it in site.json("region", "status", *site.at(three), check=False)),
+            "node 3",
+        )
         restart(site, [three], FLOOR, wait=False)
         assert three.process.wait(timeout=30) != 0
         assert "the Region is at feature level 9" in (tmp_path / f"{EAST}-{three.host}.log").read_text()

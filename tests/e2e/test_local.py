@@ -71,12 +71,8 @@ def test_a_start_reports_a_node_that_ends_at_once(small):
     small.up()
     small.kill(region)
     (small.data_dir / region / "node-1" / "meridian.toml").write_text("nonsense")
-
-    def warnings():
-        return json.loads(small.local("start", region, "--json").stdout)["warnings"]
-
-    # On a busy machine, the node may take longer to end than the command waits.
-    assert wait_until(warnings, "a warning") == [f"{region}/1 failed to start (exit code 1)"]
+    done = small.local("start", region, check=False)
+    assert done.returncode == 1 and f"{region}/1 failed to start (exit code 1)" in done.stderr
 
 
 def test_another_program_on_the_port_of_a_node_is_not_taken_for_it(small):
@@ -89,16 +85,13 @@ def test_another_program_on_the_port_of_a_node_is_not_taken_for_it(small):
     with http.server.ThreadingHTTPServer((host, int(port)), AlwaysReady) as other:
         threading.Thread(target=other.serve_forever, daemon=True).start()
         failures = [small.local(*command, check=False) for command in (("start", region, "--wait"), ("heal", "--all"))]
-        unawaited = small.local("start", region)
-        [warning] = json.loads(small.local("start", region, "--json").stdout)["warnings"]
-        assert warning.startswith(f"{region}/1 failed to start (its port {port}")
+        failures.append(small.local("start", region, check=False))
         node = small.nodes(region)[0]
         with pytest.raises(ClientError, match="ServiceUnavailableException") as call:
             gateway(small, region).list_keys()
         other.shutdown()
     for failure in failures:
         assert failure.returncode == 1 and f"its port {port} is taken by another program" in failure.stderr
-    assert f"warning: {region}/1 failed to start (its port {port}" in unawaited.stdout
     assert not node["ready"] and "outcome" not in str(call.value)
     small.local("start", region, "--wait")
     # The node's own process may still have the port while it exits.

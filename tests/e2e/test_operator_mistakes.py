@@ -28,7 +28,7 @@ def machines(binary, tmp_path_factory):
 
 
 def status(machines: Machines) -> dict:
-    return json.loads(machines.operator("region", "status", "--json").stdout)[0]
+    return json.loads(machines.operator("region", "status", "--json", check=False).stdout)[0]
 
 
 def test_the_root_key_of_another_deployment_is_enrolled_only_by_an_operator(machines, tmp_path):
@@ -63,18 +63,18 @@ def test_the_root_key_of_another_deployment_is_enrolled_only_by_an_operator(mach
 
 
 def test_status_names_missing_backups_and_dead_nodes(machines):
-    assert "no scheduled backups are configured" in machines.operator("region", "status").stdout
+    assert "no scheduled backups are configured" in machines.operator("region", "status", check=False).stdout
     view = status(machines)
     assert (view["backup_state"], view["unreachable_nodes"]) == ("not_configured", [])
 
     first, second = (number for number in (1, 2, 3) if number != view["node"])
     machines.kill(NODES[first - 1])
     dead = f"node {first} at 127.0.142.{first}:9101 does not respond"
-    assert dead in machines.operator("region", "status").stdout
+    assert dead in machines.operator("region", "status", check=False).stdout
     assert status(machines)["unreachable_nodes"] == [first]
     wait_until(lambda: dead in " ".join(status(machines)["alarms"]), "the leader misses it too")
     compared = machines.operator("node", "compare", check=False)
-    assert compared.returncode == 1 and f"without node {first} (start it" in compared.stderr, compared.stderr
+    assert compared.returncode == 3 and f"without node {first} (start it" in compared.stderr, compared.stderr
     machines.kill(NODES[second - 1])
     assert status(machines)["unreachable_nodes"] == [first, second]
 
@@ -95,7 +95,7 @@ def test_status_says_that_no_backup_has_succeeded(binary, tmp_path):
         machines.start(NODES[0])
         machines.wait_ready()
         assert status(machines)["backup_state"] == "none_succeeded"
-        assert "has succeeded since" in machines.operator("region", "status").stdout
+        assert "has succeeded since" in machines.operator("region", "status", check=False).stdout
     finally:
         machines.end()
 
@@ -106,8 +106,9 @@ def test_status_names_a_region_of_which_no_node_responds(binary, tmp_path):
         cluster.up()
         cluster.kill("eu-west-1")
         command = ("region", "status", "--data-dir", cluster.data_dir)
-        assert "eu-west-1\n  alarm: no node of this Region responds" in meridian(*command).stdout
-        assert json.loads(meridian(*command, "--json").stdout)[0]["unreachable_regions"] == ["eu-west-1"]
+        done = meridian(*command, check=False)
+        assert done.returncode == 1 and "eu-west-1\n  alarm: no node of this Region responds" in done.stdout
+        assert json.loads(meridian(*command, "--json", check=False).stdout)[0]["unreachable_regions"] == ["eu-west-1"]
     finally:
         cluster.end()
 
@@ -121,9 +122,9 @@ def test_a_region_that_the_operator_directory_lacks_is_reported(cluster, tmp_pat
     contact = {"region": REGION, "role": "data", "nodes": [member["cluster"] for member in view["members"]]}
     (tmp_path / "nodes.json").write_text(json.dumps([contact]))
     revoke = ("cert", "revoke", tmp_path / "departed.pem")
-    for command, code in ((revoke, 1), (("region", "status"), 0), (("rotation", "status"), 0)):
+    for command, code in ((revoke, 1), (("region", "status"), 3), (("rotation", "status"), 3)):
         result = meridian(*command, "--operator", tmp_path, check=False)
         assert result.returncode == code, result.stderr
         assert "`eu-west-1` is missing from `nodes.json`" in result.stdout
-    [report] = json.loads(meridian("region", "status", "--operator", tmp_path, "--json").stdout)
+    [report] = json.loads(meridian("region", "status", "--operator", tmp_path, "--json", check=False).stdout)
     assert "eu-west-1" in report["unchecked_regions"]

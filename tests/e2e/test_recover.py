@@ -69,8 +69,8 @@ def test_the_kit_and_backups_of_different_ages_rebuild_everything_on_new_address
         assert site.root_key[1] in (site.operator / "credentials").read_text()
 
         # The records of its use were lost with the disks.
-        assert site.json("key", "safe-to-delete", regional, check=False)["verdict"] == "unknown"
-        assert not site.json("audit", "who", regional)["complete"]
+        assert site.json("key", "safe-to-delete", regional, "--accept-idle", check=False)["verdict"] == "unknown"
+        assert not site.json("audit", "who", regional, check=False)["complete"]
         site.kms(EAST).decrypt(CiphertextBlob=blobs[regional])
         site.rotate(shared, EAST)
         wait_until(lambda: site.run("status", check=False).returncode == 0, "the deployment is healthy")
@@ -108,11 +108,16 @@ def test_a_use_between_the_backup_and_the_loss_is_never_reported_as_none(tmp_pat
         site.recover(site.placed(EAST))
 
         period = f"{round(time.time() - used) + 2}s"
-        assert site.json("key", "safe-to-delete", key, "--unused-for", period, check=False)["verdict"] == "unknown"
-        assert not site.json("audit", "who", key, "--since", period)["complete"]
+        assert (
+            site.json("key", "safe-to-delete", key, "--unused-for", period, "--accept-idle", check=False)["verdict"]
+            == "unknown"
+        )
+        assert not site.json("audit", "who", key, "--since", period, check=False)["complete"]
         assert not site.json("key", "status", key)["regions"][0]["last_use_complete"]
         time.sleep(3)
-        assert site.json("key", "safe-to-delete", key, "--unused-for", "1s")["verdict"] == "safe"
+        question = ("key", "safe-to-delete", key, "--unused-for", "1s")
+        assert site.json(*question, check=False)["verdict"] == "unknown", "the record of its use is lost"
+        assert site.json(*question, "--accept-idle")["verdict"] == "safe"
         trail, bodies = site.client("cloudtrail", EAST), []
         trail.meta.events.register("after-call", lambda http_response, **_: bodies.append(http_response.text))
         for start in (used, time.time()):
@@ -136,7 +141,10 @@ def test_the_gap_of_a_restore_lasts_until_the_region_starts(tmp_path):
         site.start(node)
         time.sleep(2)
         period = f"{round(time.time() - started) + 3}s"
-        assert site.json("key", "safe-to-delete", key, "--unused-for", period, check=False)["verdict"] == "unknown"
+        assert (
+            site.json("key", "safe-to-delete", key, "--unused-for", period, "--accept-idle", check=False)["verdict"]
+            == "unknown"
+        )
         assert site.json("key", "status", site.create_key(EAST))["regions"][0]["last_use_complete"]
 
 
@@ -300,7 +308,8 @@ def test_only_the_registered_kit_rescues_a_key_and_replaces_a_lost_operator(tmp_
         assert (site.operator / "credentials").read_text() == credentials
         site.wait_for_backups()
         site.run("kit", "check")
-        assert "kit unpack" in site.fails("backup", "verify", site.backups, "--key", site.kit)
+        unread = site.run("backup", "verify", site.backups, "--key", site.kit, check=False)
+        assert unread.returncode == 3 and "kit unpack" in unread.stderr
         assert site.json("backup", "verify", site.backups, "--kit", site.kit)["about"]["keys"] == 1
 
         foreign, second = tmp_path / "foreign.kit", tmp_path / "second.kit"

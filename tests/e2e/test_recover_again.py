@@ -159,8 +159,10 @@ def test_a_recovery_keeps_settings_and_says_what_is_left_to_do(tmp_path, monkeyp
             for name in ("api.pem", "api.key"):
                 install(certificates / name, new.directory)
             site.start(new)
-            done = site.run(*command)
-            assert ("Recovered." in done.stdout) == site.json(*command)["serves_clients"] == serves_clients
+            done = site.run(*command, check=False)
+            assert done.returncode == (0 if serves_clients else 3)
+            assert ("Recovered." in done.stdout) == serves_clients
+            assert site.json(*command, check=False)["serves_clients"] == serves_clients
             assert ("certificate not valid for name" not in done.stderr) == serves_clients
             assert "All keys are disabled" in done.stdout
             assert ("meridian region clock" not in done.stderr) == serves_clients
@@ -234,9 +236,16 @@ def test_a_new_api_authority_is_part_of_the_verdict(tmp_path):
             install(file, site.authority)
         site.kit.unlink()
         site.run("kit", "create", "--from", site.output, "--output", site.kit)
-        assert (EAST, "changed", "api-ca.pem") in findings(site.recover(site.placed(EAST)))
-        answer = site.json(*site.recover_command(EAST), "--output", site.operator.parent)
-        assert not answer["serves_clients"] and "operator/api-ca.pem" in answer["warnings"][0]
+        output = site.path("recovered")
+        command = [*site.recover_command(site.placed(EAST)), "--output", output]
+        plan = site.json(*command, check=False)["plan"]
+        assert (EAST, "changed", "api-ca.pem") in findings(plan)
+        site.run(*command, "--confirm", plan["id"], "--no-wait")
+        site.adopt(output)
+        done = site.run(*command, "--json", check=False)
+        answer = json.loads(done.stdout)
+        assert done.returncode == 3 and not answer["serves_clients"] and "operator/api-ca.pem" in answer["warnings"][0]
+        assert site.json(*command, variables={"AWS_CA_BUNDLE": str(output / "operator/api-ca.pem")})["serves_clients"]
 
 
 @pytest.mark.slow

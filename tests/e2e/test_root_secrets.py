@@ -88,7 +88,13 @@ def test_a_recovery_carries_the_retirement_and_the_theft_of_another_history(bina
         choice = ["--history", re.search(rf"(?m)^  (\S+) \(.* has nodes at {site.of(WEST)[0].address}", question)[1]]
         plan = site.json(*site.recover_command(EAST, WEST, flags=choice), check=False)["plan"]
         assert findings(plan) >= {(EAST, "works_again", item), (EAST, "works_again", "theft")}
-        plan = site.recover(EAST, WEST, flags=[*choice, "--carry-denials"])
+        output = site.path("recovered")
+        command = [*site.recover_command(EAST, WEST, flags=[*choice, "--carry-denials"]), "--output", output]
+        plan = site.json(*command, check=False)["plan"]
+        site.run(*command, "--confirm", plan["id"], "--no-wait")
+        site.adopt(output)
+        done = site.run(*command, check=False)
+        assert done.returncode == 3 and "no root credential is known" in done.stderr
         assert findings(plan) >= {(EAST, "carried", item), (EAST, "carried", "theft")}
         assert "Set a new `secret_access_key`" in str(plan)
         for region in (EAST, WEST):

@@ -102,7 +102,7 @@ def test_no_tenant_gets_a_token_of_the_root_key(machines):
 def test_it_is_rotated_and_outlives_one_of_its_tokens(machines, tokens, serves):
     wait_until(lambda: "held by tokens first, second" in status(machines), "both hold")
     assert "never extractable" in tokens.objects("first")
-    enrolled = lambda: json.loads(machines.operator("region", "status", "--json").stdout)[0]["root_keys"]  # noqa: E731
+    enrolled = lambda: json.loads(machines.operator("region", "status", "--json", check=False).stdout)[0]["root_keys"]  # noqa: E731
     before = enrolled()
     root_key(machines, "seal", "--new-tokens", machines.configuration(NODES[0]))
     root_key(machines, "rotate")

@@ -171,7 +171,7 @@ def test_chosen_ports_are_served_and_the_api_certificate_is_renewed_without_a_re
     expire(certificate, authority / "api-ca.key")
     machines.start(NODE)
     machines.found()
-    assert f"{host}:8445" in machines.operator("region", "status", "--json").stdout
+    assert f"{host}:8445" in machines.operator("region", "status", "--json", check=False).stdout
     assert urllib.request.urlopen(f"http://{host}:8444/health", timeout=30).status == 200
     tls = ssl.create_default_context(cafile=machines.output / "operator/api-ca.pem")
 

@@ -341,8 +341,8 @@ def test_a_drill_step_fails_only_the_service_that_it_names(cloud: Cloud, tmp_pat
         """)
         env = programs.environment(tmp_path)
         result = meridian("drill", "run", tmp_path / "drill.toml", *flags, env=env, check=False, timeout_s=280)
-        assert result.returncode == 1, result.stdout + result.stderr
         report = json.loads(result.stdout)
+        assert result.returncode == {"failed": 1, "inconclusive": 3}[report["outcome"]], result.stderr
         [check] = [it for it in report["checks"] if not it["held"]]
         assert says in check["name"], check
         require_outcome(report, outcome)

@@ -75,7 +75,9 @@ def verify_audit_logs(stored, cluster):
     removed = {f"--lost={log.name}" for log in stored.directory.glob(f"*/*/data/remembered/{REMOVED}-*")}
 
     def genuine():
-        return sum(log["genuine"] for log in cluster.operator("audit", "verify", *removed)["logs"])
+        done = cluster.run("audit", "verify", *removed, *cluster.operator_flags(), "--json", check=False)
+        assert done.returncode in (0, 3), done.stdout + done.stderr
+        return done.returncode == 0 and sum(log["genuine"] for log in json.loads(done.stdout)["logs"])
 
     # The release stopped before other Regions had its last hashes. Until they do, those records are `notCovered`.
     wait_until(lambda: genuine() >= len(stored.audit_records), "the stored records are verified", timeout_s=15)
@@ -228,7 +230,10 @@ def test_a_backup_restores_whole(production, release):
     region = production.deployment(production.clock())
     backups, key = production.directory / "backups", production.directory / "authority" / "backup.key"
     assert list(backups.glob("*.backup")) and list(backups.glob("*.changes"))
-    about = json.loads(region.run("backup", "verify", backups, "--key", key, "--json").stdout)["about"]
+    verified = region.run("backup", "verify", backups, "--key", key, "--json", check=False)
+    answer = json.loads(verified.stdout)
+    assert verified.returncode == {"signed": 0, "unsigned": 3}[answer["authenticity"]], verified.stderr
+    about = answer["about"]
     counts = {"generation": 1, "multi_region_keys": 1, **BACKUP_HEADERS[release]}
     assert {name: about[name] for name in counts} == counts
     assert_restores_whole(production, region, backups)

@@ -56,7 +56,7 @@ def assert_operator_is_refused(stored, site, name, reason):
         flags = ["--admin", node.admin_address(), "--ca", site.directory / "operator" / "ca.pem"]
         flags += ["--cert", files / "operator.pem", "--key-file", files / "operator.key"]
         result = site.run("region", "registers", *flags, check=False)
-        assert result.returncode == 1 and reason in result.stderr, result.stderr
+        assert result.returncode == 3 and reason in result.stderr, result.stderr
 
 
 def wait_until_kit_covers(site):

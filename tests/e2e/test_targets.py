@@ -128,7 +128,7 @@ def test_a_command_reaches_only_its_target(home: pathlib.Path, sites: dict[str, 
         changed = {name for name, site in sites.items() if site.is_failing() or site.transfers() > before[name]}
         shown = {name for name, site in sites.items() if site.key in result.stdout or site.address in result.stdout}
         if command == "key list" and way != "--data-dir" and dict(steps).get("env") != target:
-            assert (result.returncode, shown) == (1, set()) and "--endpoint-url" in result.stderr, result
+            assert (result.returncode, shown) == (3, set()) and "--endpoint-url" in result.stderr, result
             continue
         assert (result.returncode, changed | shown) == (0, {target}), result
         assert (sites[target].name(way) in result.stderr) == bool(changed), result
@@ -138,7 +138,7 @@ def test_audit_files_are_those_of_the_target(home: pathlib.Path, sites: dict[str
     b = sites["b"]
     for command in ("verify", "prove 4c1b9d5e-1f0a-4f0e-9c4e-0b9f3a2d7c11"):
         result = shell(home, b.setting("MERIDIAN_OPERATOR"), f"meridian audit {command}")
-        assert (result.returncode, result.stdout) == (1, "") and str(b.operator) in result.stderr
+        assert (result.returncode, result.stdout) == (2, "") and str(b.operator) in result.stderr
     assert str(b.cluster.data_dir) in shell(home, b.setting("env"), "meridian audit verify --json").stdout
 
 

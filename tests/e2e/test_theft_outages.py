@@ -22,7 +22,7 @@ def test_a_kit_that_cannot_be_replaced_yet_is_reported_and_the_witness_learns_it
         said = site.fails("kit", "replace", "--kit", site.kit, "--output", site.path("authority"), "--stolen")
         assert f"The theft is recorded in {EAST}" in said
         assert {"authority", "domain-key", "credential"} <= listed(site).keys()
-        site.fails("secrets", "--acknowledge", "old-data")
+        assert site.run("secrets", "--acknowledge", "old-data", check=False).returncode == 3
 
         site.start(*site.of(WITNESS))
         wait_for_alarm(site, WITNESS)

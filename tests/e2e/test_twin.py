@@ -54,7 +54,7 @@ class Twin:
         ended = self.run("lose", self.account.lost, self.file, "--json", *flags, check=False)
         assert ended.stdout, ended.stderr
         report = json.loads(ended.stdout)
-        assert ended.returncode == (0 if report["verdict"] == "survives" else 1), ended.stderr
+        assert ended.returncode == {"survives": 0, "fails": 1, "inconclusive": 3}[report["verdict"]], ended.stderr
         assert (report["verdict"] == "fails") == bool(report["causes"])
         return report
 
@@ -336,7 +336,7 @@ def test_reading_continues_when_a_region_or_an_optional_service_fails(aws, tmp_p
     assert small.lose("--to", a.to)["verdict"] == "inconclusive"
     assert small.lose("--to", a.to, "--allow-unchecked", "organization")["verdict"] == "survives"
     unread = small.run("lose", a.lost, small.file, "--to", broken, check=False)
-    assert unread.returncode == 1 and f"{broken} could not be read" in unread.stderr
+    assert unread.returncode == 3 and f"{broken} could not be read" in unread.stderr
     assert f"Skipped the event history of {a.to}" in small.run("calls", small.file, "--lookup", "1h").stdout
     report = small.lose("--to", a.to, "--allow-unchecked", "organization")
     assert (report["verdict"], report["totals"]["survive"]) == ("inconclusive", 3)
@@ -358,15 +358,15 @@ def test_a_failed_vpc_endpoint_is_not_usable(aws, tmp_path):
 
 def test_mistakes_are_told_what_to_do(twin):
     report = twin.folder / "report"
-    for words, advice in [
-        (["lose", "sa-east-1", twin.file], "add it to `meridian twin read --regions`"),
-        (["lose", "us-east-1", "--to", "us-east-1", twin.file], "--to REGION"),
-        (["lose", "us-east-1", report / "report.json"], "is not a valid twin file"),
-        (["calls", twin.file, report / "report.html"], "export the records as JSON"),
-        (["read", "--regions", "cn-north-1", "-o", report / "x"], "outside the `aws` partition"),
+    for words, code, advice in [
+        (["lose", "sa-east-1", twin.file], 3, "add it to `meridian twin read --regions`"),
+        (["lose", "us-east-1", "--to", "us-east-1", twin.file], 2, "--to REGION"),
+        (["lose", "us-east-1", report / "report.json"], 1, "is not a valid twin file"),
+        (["calls", twin.file, report / "report.html"], 1, "export the records as JSON"),
+        (["read", "--regions", "cn-north-1", "-o", report / "x"], 1, "outside the `aws` partition"),
     ]:
         ended = twin.run(*words, check=False)
-        assert ended.returncode == 1 and advice in ended.stderr, ended.stderr
+        assert ended.returncode == code and advice in ended.stderr, ended.stderr
 
 
 def test_a_profile_wins_over_the_environment(twin, tmp_path):

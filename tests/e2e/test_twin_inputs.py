@@ -105,7 +105,7 @@ class Twin:
         result = meridian("twin", "lose", LOST, self.file, "--json", *flags, check=False)
         assert result.stdout, result.stderr
         report = json.loads(result.stdout)
-        assert result.returncode == (0 if report["verdict"] == "survives" else 1)
+        assert result.returncode == {"survives": 0, "fails": 1, "inconclusive": 3}[report["verdict"]]
         return report
 
 
@@ -368,7 +368,7 @@ def test_unreadable_organization_policies_are_inconclusive_unless_allowed(twin: 
     assert judge("AccessDeniedException") == "inconclusive"
     others = ["--allow-unjudged=100", "--allow-unchecked=sample,quotas"]
     result = meridian("twin", "lose", LOST, twin.file, "--report", twin.reports, *others, check=False)
-    assert result.returncode == 1 and "--allow-unchecked organization" in result.stderr
+    assert result.returncode == 3 and "--allow-unchecked organization" in result.stderr
     assert result.stdout.splitlines()[2].startswith("Not checked: the organization's policies")
     assert 'failures="1"' in (twin.reports / "junit.xml").read_text()
     assert twin.lose("--allow-unchecked", "organization")["verdict"] == "survives"

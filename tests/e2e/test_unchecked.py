@@ -82,7 +82,8 @@ def test_a_drill_that_checks_nothing_fails_also_when_nobody_reads_its_output(tmp
 def test_a_trend_names_the_reports_that_it_cannot_read(tmp_path):
     (tmp_path / "ours" / "run").mkdir(parents=True)
     (tmp_path / "ours" / "run" / "report.json").write_text('{"verdict": "fai')
-    assert "run/report.json` is left out" in meridian("drill", "trend", "ours", "--store", tmp_path).stderr
+    result = meridian("drill", "trend", "ours", "--store", tmp_path, check=False)
+    assert result.returncode == 3 and "run/report.json` is left out" in result.stderr
 
 
 def test_cert_status_names_an_expired_and_a_damaged_certificate(tmp_path):
@@ -91,7 +92,8 @@ def test_cert_status_names_an_expired_and_a_damaged_certificate(tmp_path):
     builder = x509.CertificateBuilder(name, name, key.public_key(), 1, start, start + datetime.timedelta(days=1))
     pem = builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
     (tmp_path / "old.pem").write_bytes(pem)
-    assert "EXPIRED on 2020-01-02" in meridian("cert", "status", tmp_path).stdout
+    result = meridian("cert", "status", tmp_path, check=False)
+    assert result.returncode == 1 and "EXPIRED on 2020-01-02" in result.stdout
     (tmp_path / "cut.pem").write_bytes(pem[:100])
     result = meridian("cert", "status", tmp_path, check=False)
     assert result.returncode == 1 and "cut.pem" in result.stderr

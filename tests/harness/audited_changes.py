@@ -123,4 +123,7 @@ def recovered(folder: pathlib.Path) -> list[dict]:
 def recorded_by_command(cluster: Cluster, event: str) -> list[dict]:
     """The successful events of this name that `meridian audit tail` finds, in logs and in copies."""
     words = ("audit", "tail", "--event", event, "--limit", 100_000, "--json", "--data-dir", cluster.data_dir)
-    return [record for record in json.loads(meridian(*words).stdout)["events"] if "errorCode" not in record]
+    # The caller compares the records, also after the loss of a log.
+    return [
+        record for record in json.loads(meridian(*words, check=False).stdout)["events"] if "errorCode" not in record
+    ]

@@ -25,6 +25,7 @@ class BackupSite(Restored):
         super().__init__(cluster, REGION)
         self.by_themselves(1)
         self.key = key
+        self.authority = home / "pki" / "ca.pem"
         self.data = self.home / "node-1" / "data"
 
     def back_up_to(self, location: os.PathLike[str] | str, **options: str) -> None:
@@ -63,7 +64,7 @@ class BackupSite(Restored):
         return taken
 
     def verify(self, *arguments: object) -> subprocess.CompletedProcess[str]:
-        command = ("backup", "verify", *arguments, "--key", self.key)
+        command = ("backup", "verify", *arguments, "--key", self.key, "--ca", self.authority)
         done: subprocess.CompletedProcess[str] = meridian(*command, check=False)
         return done
 

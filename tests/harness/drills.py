@@ -106,11 +106,17 @@ def seeded(flags: tuple) -> tuple:
     return flags if "--seed" in flags else ("--seed", settings.SEED, *flags)
 
 
+def exit_code(result, expect: int) -> int:
+    """Returns `expect`, or 3 if a stall has kept the drill from judging the failure that is expected."""
+    is_stalled = expect == 1 and "too slow to judge" in result.stdout
+    return 3 if is_stalled and json.loads(result.stdout)["outcome"] == "inconclusive" else expect
+
+
 def drill(store: pathlib.Path, name, *flags, expect: int = 0, timeout_s: float = 600) -> dict:
     """Runs a drill to its end; its report, which the files in `latest` and the exit code agree with."""
     flags = seeded(flags)
     result = meridian("drill", "run", name, "--json", "--store", store, *flags, timeout_s=timeout_s, check=False)
-    assert result.returncode == expect, why(result)
+    assert result.returncode == exit_code(result, expect), why(result)
     report = json.loads(result.stdout)
     latest = store / report["drill"] / "latest"
     assert json.loads((latest / "report.json").read_text()) == report

@@ -102,7 +102,7 @@ class Guest:
     def status(self) -> dict:
         """What its node says of itself."""
         access = self.host.operator_access(self.cluster)
-        return json.loads(meridian("region", "status", *access, "--json").stdout)[0]
+        return json.loads(meridian("region", "status", *access, "--json", check=False).stdout)[0]
 
     def votes(self) -> bool:
         """True once it has read what the others agreed on."""
@@ -131,7 +131,9 @@ def operator(cluster: Cluster, verb: str, *arguments, **options):
 
 def views(cluster: Cluster) -> dict[str, dict]:
     """What the leader of each Region of the cluster knows."""
-    return {view["region"]: view for view in json.loads(operator(cluster, "status", "--json").stdout)}
+    status = operator(cluster, "status", "--json", check=False)
+    assert status.stdout, status.stderr
+    return {view["region"]: view for view in json.loads(status.stdout)}
 
 
 def peer(cluster: Cluster, of: str, about: str) -> dict:

@@ -75,7 +75,7 @@ class Judge:
             assert not self.retired_root_keys & set(view["root_keys"]), f"a retired root key opens {region}"
             for operator in self.former_operators[:1] + self.former_operators[1:][-2:]:
                 done = site.run("region", "registers", *site.at(site.of(region)[-1], operator), check=False)
-                assert done.returncode == 1, f"{region} obeys {operator}"
+                assert done.returncode == 3, f"{region} obeys {operator}"
                 self.checked["operator"] += 1
         site.run("region", "registers", *site.at(site.nodes[-1]))
         wait_until(lambda: "have different" not in site.alarms(), "the Regions agree")

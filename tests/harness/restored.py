@@ -100,7 +100,7 @@ class Restored:
         self.wait_ready(node)
 
     def status(self) -> dict:
-        return json.loads(self.operator("region", "status", "--json").stdout)[0]
+        return json.loads(self.operator("region", "status", "--json", check=False).stdout)[0]
 
     def client(self, node: int = 1):
         return kms(f"http://{self.address(node)}", self.region)

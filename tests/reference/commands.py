@@ -12,8 +12,8 @@ INTRODUCTION = """# Commands
 This page has the `--help` of every command. `meridian man DIRECTORY` writes it as man pages.
 
 Operator commands go to the local cluster in `--data-dir`, unless `--operator` or `--admin` selects
-a deployment. `--region` works wherever `--in` does. Unless its help says otherwise, a command exits
-with 0 on success, 1 on failure and 2 for invalid arguments.
+a deployment. `--region` works wherever `--in` does. All commands have the same
+[exit codes](exit-codes.md).
 """
 
 

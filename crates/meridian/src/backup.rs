@@ -9,12 +9,15 @@ use clap::{Args, Subcommand};
 use kms_crypto::RecoveryKey;
 use kms_node::backup::{Archive, BackupName, BucketOptions, Catalog, Location, SealedBackup};
 use kms_os::{
-    file::{read_secret, replace_private, write_private},
+    error::io_error,
+    file::{read_secret, read_text_file, replace_private, write_private},
     say,
     system::OsEntropy,
+    verdict::Checks,
 };
 use kms_recovery::{aws, backup::Selection, select};
 use kms_types::{Entropy, Region};
+use meridian_local::layout::DataDir;
 use serde_json::{Value, json};
 use std::{
     collections::BTreeSet,
@@ -52,7 +55,7 @@ Any one recipient can decrypt it. For scheduled backups, add [backup] to the nod
     Show(ShowArgs),
     /// Decrypt and check a backup, its incremental changes and all key material.
     #[command(after_help = "Examples:
-  meridian backup verify us-east-1.backup --key backup.key
+  meridian backup verify us-east-1.backup --key backup.key --ca ca.pem
   meridian backup verify /backups --in us-east-1 --key backup.key      the newest one there
   meridian backup verify s3://backups/kms --kit recovery.kit
 It chooses the state that `meridian restore` would choose.")]
@@ -101,8 +104,12 @@ pub struct VerifyArgs {
     kit: Option<PathBuf>,
     #[command(flatten)]
     kit_opener: KitOpenerArgs,
-    /// Pass although the backup is signed under an authority that the kit does not know.
-    #[arg(long, conflicts_with = "key")]
+    /// With --key, the certificate of the deployment's authority [default: ca.pem beside the key,
+    /// or that of MERIDIAN_OPERATOR or MERIDIAN_DATA_DIR].
+    #[arg(long, value_name = "FILE", conflicts_with = "kit")]
+    ca: Option<PathBuf>,
+    /// Pass although the backup may be forged, because no known authority vouches for its signer.
+    #[arg(long)]
     accept_unknown_authority: bool,
     /// Print JSON.
     #[arg(long)]
@@ -179,6 +186,8 @@ async fn list(archive: &Archive, as_json: bool) -> Result<(), Failure> {
         .await?;
     let mut files: Vec<_> = catalog.files().collect();
     files.sort_by_key(|file| file.parsed_name());
+    let is_partial = files.iter().any(|file| file.header.is_err());
+    let checks = Checks::default().skip_if(is_partial, "some files could not be read");
     if as_json {
         let backups = files.iter().map(|file| {
             let header = file.header.as_ref();
@@ -190,7 +199,7 @@ async fn list(archive: &Archive, as_json: bool) -> Result<(), Failure> {
             })
         });
         say!("{}", backups.collect::<Value>());
-        return Ok(());
+        return Ok(checks.conclude()?);
     }
     for file in files {
         let content = match &file.header {
@@ -201,7 +210,7 @@ async fn list(archive: &Archive, as_json: bool) -> Result<(), Failure> {
         let size = file.bytes.div_ceil(1024);
         say!("{name}  {size} KiB  {content}");
     }
-    Ok(())
+    Ok(checks.conclude()?)
 }
 
 async fn verify(args: &VerifyArgs) -> Result<(), Failure> {
@@ -224,7 +233,13 @@ async fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     }
     if let Some(path) = &args.key {
         keys.push(read_key(path)?.into());
+        if let Some(ca) = args.ca.clone().or_else(|| default_authority(path)) {
+            authorities = read_text_file(&ca)
+                .map_err(io_error("read", &ca))?
+                .to_string();
+        }
     }
+    let has_authority = !authorities.is_empty();
     let selection = Selection {
         sources,
         region,
@@ -244,12 +259,14 @@ async fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         .as_ref()
         .and_then(|kit| select::replaced_authority(&backup, kit));
     let doubt = backup.doubt.or(replaced);
-    let signature = match backup.authenticity.weakness().or(doubt) {
-        _ if args.kit.is_none() && backup.authenticity.signer().is_some() => {
-            "is signed; pass --kit to check by whom"
-        }
-        weakness => weakness.unwrap_or("is signed by a node of the kit's authority"),
+    let weakness = match backup.authenticity.signer() {
+        Some(_) if !has_authority => Some("is signed; pass --ca or --kit to check by whom"),
+        _ => backup.authenticity.weakness().or(doubt),
     };
+    let signature = weakness.unwrap_or(match kit {
+        Some(_) => "is signed by a node of the kit's authority",
+        None => "is signed by a node of the deployment's authority",
+    });
     let materials = backup.open_materials()?;
     match args.json {
         true => say!(
@@ -263,11 +280,18 @@ async fn verify(args: &VerifyArgs) -> Result<(), Failure> {
             text(backup.about())
         ),
     }
-    if args.kit.is_some() && !args.accept_unknown_authority {
+    if has_authority && !args.accept_unknown_authority {
         select::check_authority(&backup)?;
     }
     if backup.left_out().is_empty() {
-        return Ok(());
+        let checks = Checks::default().skip_if(
+            weakness.is_some() && !args.accept_unknown_authority,
+            format!(
+                "the backup may be forged: it {signature}. If you trust it, pass \
+                 --accept-unknown-authority"
+            ),
+        );
+        return Ok(checks.conclude()?);
     }
     // What was asked for does not open, although something older does.
     Err(Failure::LeftOut(
@@ -278,6 +302,17 @@ async fn verify(args: &VerifyArgs) -> Result<(), Failure> {
             .collect::<Vec<_>>()
             .join("\n"),
     ))
+}
+
+/// `init` and `kit unpack` write the authority beside the backup key.
+fn default_authority(key: &Path) -> Option<PathBuf> {
+    let directory = |variable| std::env::var_os(variable).filter(|it| !it.is_empty());
+    let operator = directory("MERIDIAN_OPERATOR").map(|dir| Path::new(&dir).join("ca.pem"));
+    let local = directory("MERIDIAN_DATA_DIR").and_then(|dir| DataDir::new(dir.as_ref()).ok());
+    Some(key.with_file_name("ca.pem"))
+        .filter(|beside| beside.exists())
+        .or(operator)
+        .or(local.map(|dir| dir.ca()))
 }
 
 async fn only_region(archive: &Archive) -> Result<Region, Failure> {

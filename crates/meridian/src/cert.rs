@@ -11,6 +11,7 @@ use kms_os::{
     file::{private_dir, replace_private},
     say,
     system::now,
+    verdict::Checks,
 };
 use kms_pki::{
     authority::{Authority, Issued, PkiError, hosts::HostAuthority},
@@ -430,7 +431,8 @@ impl View {
         let text = kms_os::file::read(path).map_err(io_error("read", path))?;
         let end = end_of_certificate(&text);
         if end.is_none() && !String::from_utf8_lossy(&text).contains(" KEY-----") {
-            let reason = std::io::Error::other("it is damaged, or is not a certificate in PEM");
+            let reason = "it is damaged, or is not a certificate in PEM";
+            let reason = std::io::Error::new(std::io::ErrorKind::InvalidData, reason);
             return Err(io_error("read", path)(reason).into());
         }
         Ok(end.map(|end| Self {
@@ -468,11 +470,14 @@ impl View {
 
 /// Whose these are, and when they end.
 fn print(as_json: bool, paths: &[PathBuf]) -> Result<(), Failure> {
-    let views = View::all(paths)?;
+    print_views(as_json, &View::all(paths)?);
+    Ok(())
+}
+
+fn print_views(as_json: bool, views: &[View]) {
     say::answer(as_json, &views, || {
         views.iter().for_each(|view| say!("{}", view.line()));
     });
-    Ok(())
 }
 
 fn status(args: &StatusArgs) -> Result<(), Failure> {
@@ -490,5 +495,13 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
         files.sort();
         paths.extend(files);
     }
-    print(args.json, &paths)
+    let views = View::all(&paths)?;
+    print_views(args.json, &views);
+    let checks = Checks::default()
+        .fail_if(
+            views.iter().any(|it| it.expired),
+            "a certificate has expired",
+        )
+        .skip_if(views.is_empty(), "none of these files is a certificate");
+    Ok(checks.conclude()?)
 }

@@ -6,7 +6,7 @@ use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand}
 use clap_complete::Shell;
 use futures::future::LocalBoxFuture;
 use kms_client::AwsEnvironment;
-use kms_os::error::io_error;
+use kms_os::{error::io_error, verdict::CommandResult};
 use meridian_agent::commands as agent;
 use meridian_files::commands;
 use meridian_kubernetes::plugin;
@@ -41,7 +41,9 @@ Examples:
   meridian local up                         three Regions of three nodes on this machine
   eval \"$(meridian local env)\"              point the AWS CLI and SDKs at them
   meridian drill region-loss                lose a Region and prove that nothing else is lost
-  meridian server --config meridian.toml    one node")]
+  meridian server --config meridian.toml    one node
+
+Every command exits with 0 (good), 1 (bad), 2 (misuse) or 3 (could not check).")]
 pub struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -170,18 +172,18 @@ enum Command {
     TestHelper(meridian_apptest::HelperCommand),
 }
 
-/// Runs the program; the exit code is 0, 1 for a failure, 2 for a wrong command line.
+/// Runs the program.
 pub fn main() -> ExitCode {
     kms_os::platform::prepare_process();
     let words: Vec<_> = std::env::args_os().collect();
     let matches = match_frequent_command(&words).unwrap_or_else(|| command_tree().get_matches());
     let cli = Cli::from_arg_matches(&matches)
         .unwrap_or_else(|error| error.format(&mut command_tree()).exit());
-    // This command has exit codes of its own, and the user's program must keep the user's umask.
+    // The user's program must keep the user's umask.
     if let Command::Test(args) = cli.command {
         log_to_stderr();
         let ran = runtime().map(|runtime| runtime.block_on(meridian_apptest::run(args)));
-        return ran.unwrap_or_else(|failure| report(&failure));
+        return ran.unwrap_or_else(|it| report(&it, &matches)).into();
     }
     // Only a process without threads can enter a user namespace.
     if let Command::TestHelper(helper) = cli.command {
@@ -200,10 +202,10 @@ pub fn main() -> ExitCode {
         .take_if(|_| io::stderr().is_terminal())
         .inspect(announce);
     if let Err(failure) = refuse_legacy_data(&matches).and_then(|()| execute(cli.command)) {
-        return report(&failure);
+        return report(&failure, &matches).into();
     }
     target.inspect(announce);
-    ExitCode::SUCCESS
+    CommandResult::Good.into()
 }
 
 fn command_tree() -> clap::Command {
@@ -252,9 +254,10 @@ fn write_man_pages(directory: &Path) -> Result<(), Failure> {
     Ok(written.map_err(io_error("write man pages to", directory))?)
 }
 
-fn report(failure: &Failure) -> ExitCode {
+fn report(failure: &Failure, matches: &ArgMatches) -> CommandResult {
     kms_os::say_err!("meridian: {}", failure.explain());
-    ExitCode::FAILURE
+    let levels = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
+    failure.result(&Vec::from_iter(levels.map(|(word, _)| word)).join(" "))
 }
 
 /// Stops the commands that would write into a directory of release 843016f. A node checks its own

@@ -9,6 +9,12 @@ use meridian_local::error::Error as LocalError;
 /// Why a command ended without doing what was asked.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
+    /// A check has failed or was skipped.
+    #[error(transparent)]
+    Check(#[from] kms_os::verdict::CheckError),
+    /// The command line is invalid in a way that its parser cannot see.
+    #[error("{0}")]
+    Misuse(String),
     /// A local cluster.
     #[error(transparent)]
     Local(LocalError),
@@ -54,9 +60,6 @@ pub enum Failure {
     /// An audit event cannot be explained.
     #[error(transparent)]
     Event(#[from] crate::operate::query_error::EventError),
-    /// `meridian status` has another verdict than `healthy`.
-    #[error("the deployment's status is `{0}`; `meridian region status` shows more detail")]
-    NotHealthy(&'static str),
     /// The agent.
     #[error(transparent)]
     Agent(#[from] meridian_agent::Error),
@@ -116,9 +119,6 @@ pub enum Failure {
     /// Records are not as other Regions remember them, or none does.
     #[error("the integrity of the audit records could not be verified")]
     NotGenuine,
-    /// `key safe-to-delete` has another verdict than `safe`.
-    #[error("the key is not known to be safe to delete: the verdict is `{0}`")]
-    NotSafeToDelete(&'static str),
     /// A file of public keys that has none.
     #[error("`{}` contains no Region public keys; `meridian audit keys` prints them", .0.display())]
     NoKeys(std::path::PathBuf),

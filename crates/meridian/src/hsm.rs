@@ -15,8 +15,8 @@ pub enum HsmCommand {
     #[command(after_help = "Examples:
   meridian hsm check --module /usr/lib/softhsm/libsofthsm2.so --label keys --pin-file keys.pin
   meridian hsm check --module libtpm2_pkcs11.so.1 --label tpm --pin-variable PIN --feature root-key
-The check creates a temporary key for each feature, uses it and destroys it. The exit code is 0 if
-every check finished and at least one feature is supported.")]
+The check creates a temporary key for each feature, uses it and destroys it. It passes if at
+least one feature is supported.")]
     Check(CheckArgs),
 }
 

@@ -226,29 +226,29 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
 }
 
 fn check(args: &InitArgs) -> Result<(), Failure> {
-    args.backup.check().map_err(Failure::Description)?;
+    args.backup.check().map_err(Failure::Misuse)?;
     args.seal.check()?;
     if BTreeSet::from([args.api_port, args.health_port, args.cluster_port]).len() < 3 {
         let why = "--api-port, --health-port and --cluster-port must differ";
-        return Err(Failure::Description(why.into()));
+        return Err(Failure::Misuse(why.into()));
     }
     let mut named = args.api_names.iter().flat_map(|name| &name.region);
     if let Some(region) = named.find(|name| args.regions.iter().all(|site| site.region != **name)) {
         let why = format!("--api-name is for {region}, which no --region names");
-        return Err(Failure::Description(why));
+        return Err(Failure::Misuse(why));
     }
     let sites = || args.regions.iter().chain(&args.witness);
     let mut names = BTreeSet::new();
     let mut hosts = BTreeSet::new();
     if let Some(twice) = sites().find(|site| !names.insert(&site.region)) {
         let why = format!("Region {} is named twice", twice.region);
-        return Err(Failure::Description(why));
+        return Err(Failure::Misuse(why));
     }
     match sites()
         .flat_map(|site| &site.hosts)
         .find(|host| !hosts.insert(*host))
     {
-        Some(host) => Err(Failure::Description(format!(
+        Some(host) => Err(Failure::Misuse(format!(
             "host {host} is named twice: each node needs its own host"
         ))),
         None => Ok(()),

@@ -9,6 +9,7 @@ pub mod cli;
 pub mod data_dir;
 mod disturbances;
 pub mod failure;
+mod failure_result;
 pub mod hsm;
 pub mod init;
 mod kit;

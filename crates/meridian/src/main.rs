@@ -18,7 +18,7 @@ fn main() -> ExitCode {
         "meridian: cannot write to standard output, so the output is incomplete: {error}"
     );
     match code == ExitCode::SUCCESS {
-        true => ExitCode::FAILURE,
+        true => kms_os::verdict::CommandResult::Bad.into(),
         false => code,
     }
 }

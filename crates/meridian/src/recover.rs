@@ -6,7 +6,7 @@ mod args;
 pub(crate) use args::{CarryArgs, EXAMPLES, RecoverArgs};
 
 use kms_admin::confirm::{ConfirmArgs, Cost};
-use kms_os::{say, system::now, table::escape_text};
+use kms_os::{say, system::now, table::escape_text, verdict::Checks};
 use kms_recovery::{
     RecoveryError, directories, disk,
     journal::{Journal, OutputDir},
@@ -132,13 +132,20 @@ async fn check(
     let of_backups = verify::backup_warnings(kit, journal).await?;
     let of_clocks = verify::clock_warnings(kit, journal).await?;
     let bundle = dir.join("operator/api-ca.pem");
-    let of_bundle = journal.has_new_api_authority.then(|| {
+    let lacks_bundle = journal.has_new_api_authority && !verify::clients_trust(&bundle);
+    let of_bundle = lacks_bundle.then(|| {
         format!(
             "clients reject the new hosts until you give them `{}`",
             bundle.display()
         )
     });
-    let warnings = [&unchecked, of_bundle.as_slice(), &of_clocks, &of_backups].concat();
+    let warnings = [
+        &unchecked,
+        of_bundle.as_slice(),
+        &of_clocks.texts,
+        &of_backups.texts,
+    ]
+    .concat();
     answer(
         args,
         &journal.plan,
@@ -183,10 +190,23 @@ async fn check(
              your own authority, set AWS_CA_BUNDLE."
         );
     }
-    if !of_backups.is_empty() {
+    if !of_backups.texts.is_empty() {
         kms_os::say_err!("New keys and changes are at risk until `meridian kit check` passes.");
     }
-    Ok(())
+    let checks = Checks::default()
+        .skip_if(
+            !unchecked.is_empty(),
+            "no client's request is known to succeed",
+        )
+        .skip_if(
+            of_clocks.is_partial || of_backups.is_partial,
+            "not every Region's time and backup could be checked; repeat this command",
+        )
+        .skip_if(
+            lacks_bundle,
+            "clients need the new CA bundle; then repeat this command with it in AWS_CA_BUNDLE",
+        );
+    Ok(checks.conclude()?)
 }
 
 fn answer(

@@ -78,7 +78,10 @@ class Fixture:
     def compare_audit(self, deployment: Deployment) -> None:
         """Fails unless `meridian audit tail` returns every record that the release wrote, unchanged."""
         found: dict[str, list[Any]] = {}
-        for record in deployment.operator("audit", "tail", "--limit", 100_000)["events"]:
+        done = deployment.run("audit", "tail", "--limit", 100_000, *deployment.operator_flags(), "--json", check=False)
+        # The result is incomplete after a restore, or the removal of a node.
+        assert done.returncode in (0, 3) and done.stdout, done.stderr
+        for record in json.loads(done.stdout)["events"]:
             found.setdefault(record["eventID"], []).append(record)
         lost = [record for record in self.audit_records if record not in found.get(record["eventID"], [])]
         assert self.audit_records and not lost, f"{len(lost)} audit records are lost or changed: {lost[:2]}"

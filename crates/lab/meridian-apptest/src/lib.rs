@@ -29,12 +29,9 @@ mod trace;
 mod weakness;
 
 use futures::future::LocalBoxFuture;
-use kms_os::{error::explain, say, signal::Interrupt, table::escape_text};
+use kms_os::{error::explain, say, signal::Interrupt, table::escape_text, verdict::CommandResult};
 use meridian_report::Verdict;
-use std::{
-    io::{self, Write},
-    process::ExitCode,
-};
+use std::io::{self, Write};
 
 pub use helper::HelperCommand;
 pub use options::{EXAMPLES, TestArgs};
@@ -43,27 +40,23 @@ use crate::{error::Error, options::Options};
 
 /// The name under which the program must offer [`HelperCommand`].
 pub const HELPER_COMMAND: &str = "test-helper";
-const NO_VERDICT: u8 = 3;
 
-/// Runs the command. The exit code is 0 if the program passed, 1 if it failed, 2 for invalid
-/// options and 3 if there is no verdict.
+/// Runs the command.
 #[inline(never)]
-pub fn run(args: TestArgs) -> LocalBoxFuture<'static, ExitCode> {
-    Box::pin(run_to_exit_code(args))
+pub fn run(args: TestArgs) -> LocalBoxFuture<'static, CommandResult> {
+    Box::pin(run_to_result(args))
 }
 
-async fn run_to_exit_code(args: TestArgs) -> ExitCode {
-    let (error, code) = match Options::read(args) {
-        Err(error) => (error, 2),
+async fn run_to_result(args: TestArgs) -> CommandResult {
+    let (error, result) = match Options::read(args) {
+        Err(error) => (error, CommandResult::Misuse),
         Ok(options) => match test(&options).await {
-            Ok(Verdict::Passed) => return ExitCode::SUCCESS,
-            Ok(Verdict::Failed) => return ExitCode::FAILURE,
-            Ok(Verdict::Inconclusive) => return NO_VERDICT.into(),
-            Err(error) => (error, NO_VERDICT),
+            Ok(verdict) => return verdict.into(),
+            Err(error) => (error, CommandResult::Unchecked),
         },
     };
     kms_os::say_err!("meridian: {}", explain(&error));
-    code.into()
+    result
 }
 
 async fn test(options: &Options) -> Result<Verdict, Error> {

@@ -38,7 +38,6 @@ pub const EXAMPLES: &str = "Examples:
   meridian test --emulator moto_server -- python upload_to_s3.py
 The program runs in a private copy of the working directory and of the paths that it is given.
 Commands are split into words and never run by a shell; for one, write sh -c '...'.
-Exit codes: 0 passed, 1 failed, 2 invalid options, 3 inconclusive.
 
 This is for a program that ends. For a service, see `meridian drill aws-outage`; for an AWS account,
 `meridian twin`; for a Meridian deployment, `meridian status --if-lost`.";

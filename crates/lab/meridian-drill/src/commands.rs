@@ -14,6 +14,7 @@ use kms_os::{
     say,
     say::answer,
     table::{Align::Left, Table},
+    verdict::Checks,
 };
 use serde_json::json;
 use std::path::PathBuf;
@@ -82,7 +83,7 @@ The same as `meridian drill run aws-outage`. For a program that ends, see `merid
 const RUN_EXAMPLES: &str = "Examples:
   meridian drill run leader-loss                       on a temporary cluster
   meridian drill run leader-loss --use-running         on the running local cluster
-  meridian drill run our-drill.toml --rto 5s --rpo 0   exit code 1 if a target is missed
+  meridian drill run our-drill.toml --rto 5s --rpo 0   fails if a target is missed
   meridian drill run primary-failover --part first=eu-west-1 --part second=us-east-1
   meridian drill run rolling-restart --quick --seed 7 --json
   meridian drill run region-loss --on production.toml --dry-run   on a deployment; shows what would be done
@@ -93,7 +94,7 @@ const REGION_LOSS_EXAMPLES: &str = "Examples:
   meridian drill region-loss                          on a temporary cluster
   meridian drill region-loss --use-running            on the running local cluster
   meridian drill region-loss --lost eu-west-1 --seed 7 --rate 50 --duration 60
-  meridian drill region-loss --rto 5s --json          exit code 1 if an outage lasted longer
+  meridian drill region-loss --rto 5s --json          fails if an outage lasted longer
   meridian drill region-loss --use-running --probe http://127.0.0.1:8080/check      tests your application too
   meridian drill region-loss --quick --repeat 100     RTO p50 and p99 over the runs
 
@@ -178,7 +179,7 @@ async fn dispatch(command: DrillCommand, aws: AwsEnvironment) -> Result<(), Erro
 }
 
 fn trend(args: &TrendArgs) -> Result<(), Error> {
-    let mut runs = history::runs(&args.store.join(&args.drill))?;
+    let (mut runs, is_partial) = history::runs(&args.store.join(&args.drill))?;
     runs.drain(..runs.len().saturating_sub(args.last));
     answer(
         args.json,
@@ -187,7 +188,10 @@ fn trend(args: &TrendArgs) -> Result<(), Error> {
             say!("{}", history::table(&args.drill, &runs).trim_end());
         },
     );
-    Ok(())
+    let checks = Checks::default().skip_if(is_partial, "some reports could not be read");
+    checks
+        .conclude()
+        .map_err(|error| Error::Local(error.into()))
 }
 
 fn list(args: &ListArgs) -> Result<(), Error> {

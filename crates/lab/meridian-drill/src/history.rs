@@ -97,15 +97,16 @@ impl Past {
 }
 
 /// The runs below `folder`, the oldest first. Runs of a series have folders of their own in that of
-/// the series. A report that cannot be read is left out with a warning.
-pub fn runs(folder: &Path) -> Result<Vec<Past>, Error> {
+/// the series. Also returns whether a report could not be read, and is left out with a warning.
+pub fn runs(folder: &Path) -> Result<(Vec<Past>, bool), Error> {
     let mut all = Vec::new();
-    collect(folder, 2, &mut all)?;
+    let is_partial = collect(folder, 2, &mut all)?;
     all.sort_by_key(|run| run.started_ms);
-    Ok(all)
+    Ok((all, is_partial))
 }
 
-fn collect(folder: &Path, depth: usize, all: &mut Vec<Past>) -> Result<(), Error> {
+fn collect(folder: &Path, depth: usize, all: &mut Vec<Past>) -> Result<bool, Error> {
+    let mut is_partial = false;
     for entry in fs::read_dir(folder).map_err(io_error("read", folder))? {
         let entry = entry.map_err(io_error("read", folder))?;
         // `latest` is a link, and would count a run twice.
@@ -117,16 +118,17 @@ fn collect(folder: &Path, depth: usize, all: &mut Vec<Past>) -> Result<(), Error
         match run {
             Ok(run) => all.push(run),
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                is_partial = true;
                 kms_os::say_err!(
                     "warning: the run in `{}` is left out: {error}",
                     path.display()
                 );
             }
-            Err(_) if depth > 1 => collect(&entry.path(), depth - 1, all)?,
+            Err(_) if depth > 1 => is_partial |= collect(&entry.path(), depth - 1, all)?,
             Err(_) => {}
         }
     }
-    Ok(())
+    Ok(is_partial)
 }
 
 /// One line per run.
@@ -208,7 +210,7 @@ mod tests {
         write(&store.path().join("a"), &json(10));
         write(&store.path().join("old"), "{\"version\":2}");
         std::os::unix::fs::symlink("a", store.path().join("latest")).unwrap();
-        let runs = runs(store.path()).unwrap();
+        let (runs, _) = runs(store.path()).unwrap();
         let times: Vec<u64> = runs.iter().map(|run| run.started_ms).collect();
         assert_eq!(times, [10, 20, 30]);
         assert_eq!(runs[0].values()[0], Some(1_234));

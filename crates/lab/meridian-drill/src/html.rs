@@ -10,7 +10,10 @@ mod timeline;
 pub(crate) mod tests;
 
 use maud::{Markup, html};
-use meridian_report::html::{document, table};
+use meridian_report::{
+    class_of,
+    html::{document, table},
+};
 
 use crate::{
     checks::Check,
@@ -120,7 +123,7 @@ fn own_totals(report: &Report) -> Markup {
 }
 
 fn header(report: &Report) -> Markup {
-    let class = report.outcome.class();
+    let class = class_of(report.outcome);
     let warnings = report
         .warnings
         .iter()
@@ -129,7 +132,7 @@ fn header(report: &Report) -> Markup {
         @for claim in report.claims() {
             tr {
                 th { (claim.claim.name()) }
-                td.mark.(claim.verdict().class()) { (claim.word()) }
+                td.mark.(class_of(claim.verdict())) { (claim.word()) }
                 td { (claim.evidence) }
             }
         }
@@ -269,7 +272,7 @@ fn checks(report: &Report) -> Markup {
             @for check in checks {
                 tr {
                     @if check.held { td.mark.ok { "ok" } } @else {
-                        td.mark.(check.outcome.class()) { (check.outcome.word()) }
+                        td.mark.(class_of(check.outcome)) { (check.outcome.word()) }
                     }
                     td.name { (check.name.strip_prefix("target: ").unwrap_or(&check.name)) }
                     td.detail { (check.detail) }

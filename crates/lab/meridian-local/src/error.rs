@@ -15,6 +15,9 @@ use crate::{links::rule::FaultError, node_key::NodeKey, round_trips::MatrixError
 /// Why something was not done to a local cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
+    /// A check has failed or was skipped.
+    #[error(transparent)]
+    Check(#[from] kms_os::verdict::CheckError),
     /// A file, directory or port of this machine.
     #[error(transparent)]
     File(#[from] FileError),

@@ -3,7 +3,11 @@
 mod keys;
 
 use kms_admin::operator::Operator;
-use std::time::{Duration, Instant};
+use kms_os::verdict::Checks;
+use std::{
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
 
 pub use keys::resolve_keys;
 
@@ -116,28 +120,51 @@ async fn target_nodes(
     Ok(target.resolve(cluster, leader)?)
 }
 
-/// Describes those of `nodes` that end at once, as with a taken port or a bad file. A node may need
-/// others to become ready, so this waits only briefly.
-pub(crate) async fn failed_starts(dir: &DataDir, nodes: &[NodeKey]) -> Result<Vec<String>, Error> {
-    let until = Instant::now() + Duration::from_millis(500);
+/// Returns when each of `nodes` responds, and fails if one ends first, as with a taken port or a
+/// bad file. It does not wait until they serve, for which a node may need others.
+pub(crate) async fn await_start(dir: &DataDir, nodes: &[NodeKey]) -> Result<(), Error> {
+    const START_LIMIT: Duration = Duration::from_secs(60);
+
+    let began = Instant::now();
+    let operator = Operator::of_cluster(dir)?;
     let mut starting = nodes.to_vec();
-    let mut failed = Vec::new();
-    loop {
+    let mut checks = Checks::default();
+    while !starting.is_empty() && began.elapsed() < START_LIMIT {
         for (region, node) in control::report(dir).await?.nodes() {
             let key = NodeKey::new(&region.name, node.id);
             match &node.process {
-                ProcessState::Exited { how } if starting.contains(&key) => {
-                    failed.push(format!("{key} failed to start ({how})"))
+                _ if !starting.contains(&key) => continue,
+                ProcessState::Exited { how } => {
+                    checks = checks.fail_if(true, format!("{key} failed to start ({how})"));
                 }
-                ProcessState::Running if !node.ready => continue,
-                _ => {}
+                ProcessState::Running if !node.ready => {
+                    if !has_started(&operator, node.cluster, began.elapsed()).await {
+                        continue;
+                    }
+                }
+                ProcessState::Running | ProcessState::Paused | ProcessState::Killed => {}
             }
             starting.retain(|it| *it != key);
         }
-        if starting.is_empty() || Instant::now() > until {
-            return Ok(failed);
+        if !starting.is_empty() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let silent = Vec::from_iter(starting.iter().map(ToString::to_string)).join(", ");
+    let why = format!("{silent} did not respond after its start; see `meridian local logs`");
+    Ok(checks.skip_if(!starting.is_empty(), why).conclude()?)
+}
+
+async fn has_started(operator: &Operator, address: SocketAddr, run_time: Duration) -> bool {
+    /// A node that responds may still find a fault in its files.
+    const MIN_RUN_TIME: Duration = Duration::from_millis(500);
+    /// A node with an expired certificate only accepts connections. So does another program that
+    /// has its port, but then the node ends.
+    const MIN_RUN_TIME_WITHOUT_TLS: Duration = Duration::from_secs(5);
+
+    match run_time >= MIN_RUN_TIME_WITHOUT_TLS {
+        true => tokio::net::TcpStream::connect(address).await.is_ok(),
+        false => run_time >= MIN_RUN_TIME && operator.connect(&address.to_string()).await.is_ok(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! `meridian kit check`: whether the kit would recover each Region, judged by its public part.
 
 use clap::Args;
-use kms_os::say;
+use kms_os::{say, verdict::Checks};
 use kms_recovery::{RecoveryError, kit::public};
 use kms_state::TrustRoot;
 use serde_json::json;
@@ -39,8 +39,16 @@ pub(super) async fn run(args: &CheckArgs) -> Result<(), Failure> {
         .ok_or(RecoveryError::NoPublicKit)?;
     let kit = public::trust_root(&public::read(&path)?).ok_or(RecoveryError::NoPublicKit)?;
     let mut results = Vec::new();
+    let mut checks = Checks::default();
     for (region, leader) in find_leaders(&access).await? {
-        results.push(match async { problems(&kit, leader?).await }.await {
+        let found = async { problems(&kit, leader?).await }.await;
+        checks = checks
+            .fail_if(
+                found.as_ref().is_ok_and(|it| !it.is_empty()),
+                format!("the recovery kit does not cover {region}"),
+            )
+            .skip_if(found.is_err(), format!("{region} could not be checked"));
+        results.push(match found {
             Ok(found) if found.is_empty() => (region, "covered", found),
             Ok(found) => (region, "not covered", found),
             Err(error) => (region, "not checked", vec![error.explain()]),
@@ -59,10 +67,7 @@ pub(super) async fn run(args: &CheckArgs) -> Result<(), Failure> {
             }
         },
     );
-    match results.iter().all(|(.., problems)| problems.is_empty()) {
-        true => Ok(()),
-        false => Err(RecoveryError::KitCheckFailed.into()),
-    }
+    Ok(checks.conclude()?)
 }
 
 async fn problems(

@@ -29,7 +29,7 @@ use kms_audit::{
     Answer, Coverage, Events, Filter, FoundEvent, Page, Question, Requests, Term, TermKind, Uses,
     unanswered_logs,
 };
-use kms_os::{say, span::Span};
+use kms_os::{say, span::Span, verdict::Checks};
 use kms_types::{NodeId, Region};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -190,17 +190,26 @@ pub async fn run(command: &AuditCommand) -> Result<(), Failure> {
 }
 
 async fn keys(args: &KeysArgs) -> Result<(), Failure> {
-    let views = args.access.open()?.views().await?;
-    let keys = views
-        .into_iter()
-        .map(|view| (view.region, view.signing_key));
-    let keys: BTreeMap<String, String> = keys.filter(|(_, key)| !key.is_empty()).collect();
+    let access = args.access.open()?;
+    let views = access.views().await?;
+    let known = views.iter().filter(|view| !view.signing_key.is_empty());
+    let keys = BTreeMap::from_iter(known.map(|view| (&view.region, &view.signing_key)));
     say::answer(args.json, &json!({ "keys": keys }), || {
         for (region, key) in &keys {
             say!("{region} {key}");
         }
     });
-    Ok(())
+    let directories = views.iter().flat_map(|view| &view.directory);
+    let newest = directories.max_by_key(|directory| directory.generation);
+    let voters = newest.iter().flat_map(|directory| &directory.voters);
+    let missing = Vec::from_iter(voters.filter(|it| !keys.contains_key(it)).cloned());
+    let checks = Checks::default()
+        .skip_if(newest.is_none(), "no Region has been founded")
+        .skip_if(
+            !missing.is_empty(),
+            format!("the keys of {} could not be read", missing.join(", ")),
+        );
+    Ok(checks.conclude()?)
 }
 
 async fn who(args: &WhoArgs) -> Result<(), Failure> {
@@ -212,12 +221,15 @@ async fn who(args: &WhoArgs) -> Result<(), Failure> {
     } else {
         filter.terms.push(Term::new(TermKind::Caller, &args.what));
     }
-    let Found { uses, unseen, .. } = asked.ask(&Question::Uses(filter), 0).await?;
+    let mut found = asked.ask(&Question::Uses(filter.clone()), 0).await?;
+    found.keep_gaps_within(&filter);
+    let Found { uses, unseen, .. } = found;
+    let gaps = table::gaps(&uses.coverage, &unseen);
     let answer = json!({
         "uses": &uses.uses,
         "records": &uses.coverage,
         "unseen": &unseen,
-        "complete": table::gaps(&uses.coverage, &unseen).is_empty(),
+        "complete": gaps.is_empty(),
     });
     escape::answer(args.place.json, &answer, || {
         match uses.uses.is_empty() {
@@ -234,9 +246,14 @@ async fn who(args: &WhoArgs) -> Result<(), Failure> {
         table::coverage(&uses.coverage, &unseen);
     });
     if args.place.json {
-        warn(&table::gaps(&uses.coverage, &unseen), &[]);
+        warn(&gaps, &[]);
     }
-    Ok(())
+    conclude(&gaps)
+}
+
+fn conclude(gaps: &[String]) -> Result<(), Failure> {
+    let checks = Checks::default().skip_if(!gaps.is_empty(), "the result may be incomplete");
+    Ok(checks.conclude()?)
 }
 
 /// Aliases, ids and ARNs of keys; everything else is somebody.
@@ -269,7 +286,13 @@ async fn events(args: &EventsArgs, mut terms: Vec<Term>, follow: bool) -> Result
     terms.extend(contexts.map(|pair| Term::new(TermKind::Context, pair)));
     let mut filter = asked.clocks.filter();
     filter.terms.extend(terms);
-    let found = asked.newest(&filter, args.limit).await?;
+    let mut found = asked.newest(&filter, args.limit).await?;
+    found.keep_gaps_within(&filter);
+    // Records before a full page would not have been shown.
+    if let Some(oldest) = found.events.events.get(args.limit.saturating_sub(1)) {
+        let from_s = oldest.position.time_s;
+        found.unseen.retain(|log| log.may_lack_records_from(from_s));
+    }
     let json = args.place.json;
     let gaps = table::gaps(&found.events.coverage, &found.unseen);
     if json || follow {
@@ -290,7 +313,7 @@ async fn events(args: &EventsArgs, mut terms: Vec<Term>, follow: bool) -> Result
             table::events(found.events.events.iter().rev());
             table::coverage(&found.events.coverage, &found.unseen);
         });
-        return Ok(());
+        return conclude(&gaps);
     }
     follow::run(asked, filter, &found, json).await
 }
@@ -321,6 +344,13 @@ pub(super) struct Unseen {
     pub(super) copied_until_s: Option<u32>,
 }
 
+impl Unseen {
+    /// A former node can only have lost records from about the time when its copy ends.
+    pub(super) fn may_lack_records_from(&self, from_s: u32) -> bool {
+        !self.former || self.copied_until_s.is_none_or(|until_s| until_s >= from_s)
+    }
+}
+
 /// Whom to ask.
 pub(super) struct Asked {
     access: Access,
@@ -341,8 +371,10 @@ pub(super) struct Found {
     /// One for each log.
     requests: Vec<Requests>,
     pub(super) unseen: Vec<Unseen>,
-    /// What the nodes say of the key that was named.
-    pub(super) keys: Vec<messages::SearchAuditReply>,
+    /// What the nodes say of the key that was named, each with its Region.
+    pub(super) keys: Vec<(String, messages::SearchAuditReply)>,
+    /// Of the logs that have one of `events`, when the one with the shortest history begins.
+    pub(super) latest_start_s: Option<u32>,
 }
 
 impl Place {
@@ -521,7 +553,7 @@ impl Asked {
                     Ok((answer, reply)) => {
                         restores.note(region, &reply);
                         own.entry(region).or_default().insert(*node, answer);
-                        found.keys.push(reply);
+                        found.keys.push((region.clone(), reply));
                     }
                     Err(error) => {
                         found.miss(region, *node, error.explain());
@@ -550,6 +582,8 @@ impl Asked {
                 Answer::Requests(part) => found.requests.push(part),
             }
         }
+        let with_events = events.iter().filter(|log| !log.events.is_empty());
+        found.latest_start_s = with_events.filter_map(|log| log.coverage.since_s).max();
         found.events = Events::joined(events, limit);
         found.uses = Uses::joined(uses);
         // Each node was asked once for each key, and has its records once.
@@ -642,6 +676,20 @@ fn read(reply: &messages::SearchAuditReply) -> Result<Answer, Failure> {
 }
 
 impl Found {
+    /// Forgets losses outside the period of `filter`, which cannot have changed the result.
+    fn keep_gaps_within(&mut self, filter: &Filter) {
+        let from_s = filter.from_s.unwrap_or_default();
+        self.unseen.retain(|log| log.may_lack_records_from(from_s));
+        for coverage in [&mut self.events.coverage, &mut self.uses.coverage] {
+            let had_gaps = !coverage.gaps.is_empty();
+            let gaps = &mut coverage.gaps;
+            gaps.retain(|gap| gap.overlaps(filter.from_s, filter.until_s));
+            if had_gaps && gaps.is_empty() {
+                (coverage.damaged_lines, coverage.missing_records) = (0, 0);
+            }
+        }
+    }
+
     fn miss(&mut self, region: &str, node: NodeId, why: String) {
         if self.silent(region, node).is_none() {
             self.unseen.push(Unseen {

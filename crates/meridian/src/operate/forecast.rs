@@ -4,7 +4,7 @@ mod access;
 mod callers;
 mod text;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use futures::future::join_all;
 use kms_admin::{
     AdminClient, AdminError, OperatorError, access::Access, admin_messages::FailoverFactsRequest,
@@ -13,7 +13,13 @@ use kms_failover::risk::{
     facts::{DeploymentFacts, KEYS_PER_PAGE, RegionFacts},
     forecast::{Forecast, if_lost},
 };
-use kms_os::{error::explain, say, say_err, span::Span, table::escape_text};
+use kms_os::{
+    error::explain,
+    say, say_err,
+    span::Span,
+    table::escape_text,
+    verdict::{Checks, Verdict},
+};
 use kms_types::Region;
 use meridian_drift::RegionEndpoints;
 use serde_json::json;
@@ -43,6 +49,18 @@ pub(crate) struct ForecastArgs {
     /// Replay the requests that the audit log has from this period, such as 12h or 30d.
     #[arg(long, value_name = "SPAN", default_value = "1d", requires = "if_lost")]
     since: Span,
+    /// Pass although these could not be checked, and so may fail.
+    #[arg(long, value_name = "CHECK,...", value_delimiter = ',')]
+    #[arg(ignore_case = true, requires = "if_lost")]
+    allow_unchecked: Vec<OptionalCheck>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum OptionalCheck {
+    /// The aliases and permissions of replicas for which you have no credentials.
+    Access,
+    /// Requests that could not be read or judged.
+    Callers,
 }
 
 pub(super) async fn run(
@@ -66,26 +84,37 @@ pub(super) async fn run(
             text::list(voters)
         )));
     }
-    let compared = access::compare(args, access, &facts, &mut forecasts).await;
-    let period = callers::replay(target, args.since, &facts, nodes, &mut forecasts).await;
-    let mut checks = forecasts.values().flat_map(|forecast| &forecast.callers);
+    let compared = access::compare(args, target, access, &facts, &mut forecasts).await;
+    let (period, lacks_callers) =
+        callers::replay(target, args.since, &facts, nodes, &mut forecasts).await;
+    let mut callers = forecasts.values().flat_map(|forecast| &forecast.callers);
     let unchecked = Vec::from_iter(unchecked(&facts).chain(compared.failed.clone()));
     let failing = text::list(forecasts.iter().filter(|it| it.1.fails()).map(|it| it.0));
-    let (verdict, result) = match (failing.is_empty(), unchecked.is_empty()) {
-        (false, _) => (
-            "fails",
-            Err(format!(
-                "something fails with the loss of {failing}; check again after each fix"
-            )),
-        ),
-        (true, false) => ("unknown", Err("not everything could be checked".into())),
-        (true, true) => ("survives", Ok(())),
+    let needs = |check| !args.allow_unchecked.contains(&check);
+    let checks = Checks::default()
+        .fail_if(
+            !failing.is_empty(),
+            format!("something fails with the loss of {failing}; check again after each fix"),
+        )
+        .skip_if(!unchecked.is_empty(), "not everything could be checked")
+        .skip_if(
+            !compared.skipped.is_empty() && needs(OptionalCheck::Access),
+            "aliases and permissions were not checked (pass --profile, or --allow-unchecked access)",
+        )
+        .skip_if(
+            lacks_callers && needs(OptionalCheck::Callers),
+            "not all callers were checked (--allow-unchecked callers accepts that)",
+        );
+    let verdict = match checks.verdict() {
+        Verdict::Failed => "fails",
+        Verdict::Inconclusive => "unknown",
+        Verdict::Passed => "survives",
     };
     let answer = json!({
         "verdict": verdict,
         "if_lost": forecasts,
         "access_checked": compared.failed.is_empty() && compared.skipped.is_empty(),
-        "callers_checked": checks.all(|check| check.checked),
+        "callers_checked": callers.all(|check| check.checked),
         "callers_period": period,
         "unchecked": unchecked,
     });
@@ -94,7 +123,7 @@ pub(super) async fn run(
         let printer = text::ForecastPrinter {
             regions: &regions,
             identity_home: facts.identity_home(),
-            is_complete: unchecked.is_empty(),
+            is_complete: unchecked.is_empty() && checks.verdict() != Verdict::Inconclusive,
             period: &period.words,
         };
         for paragraph in printer.paragraphs(&forecasts) {
@@ -109,7 +138,7 @@ pub(super) async fn run(
             );
         }
     });
-    result.map_err(Failure::Description)
+    Ok(checks.conclude()?)
 }
 
 /// The change that an outlook follows. A Region that it names is not contacted.

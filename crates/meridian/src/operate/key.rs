@@ -39,13 +39,14 @@ If the primary Region is available, use `aws kms update-primary-region` instead.
     /// Copy a key's policy, aliases, tags and grants from one Region to the others.
     #[command(after_help = meridian_drift::SYNC_EXAMPLES)]
     Sync(WithTarget<meridian_drift::SyncArgs>),
-    /// Check a key's recent use, aliases and grants before deleting it.
+    /// Check whether anything may still need a key, before deleting it.
     #[command(after_help = "Examples:
   meridian key safe-to-delete alias/payments
   meridian key safe-to-delete 1234abcd-... --unused-for 365d --json
   meridian key safe-to-delete \"$KEY\" && aws kms schedule-key-deletion --key-id \"$KEY\"
-Exits with 0 only for `safe`. Says `unknown` if a node or Region could not be asked, or if audit
-records are damaged or missing.")]
+A key is `safe` if it is older than the period, and either was never used and has no grant or public
+key, or has been disabled in every Region for the period without an attempt to use it. Any other
+idle key is `unknown`, because stored ciphertexts may still need it.")]
     SafeToDelete(SafeToDeleteArgs),
 }
 

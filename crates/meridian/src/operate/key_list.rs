@@ -15,7 +15,10 @@ use kms_os::{
     table::{Align, Table, escape_text},
 };
 use kms_types::{Entropy, Region};
-use meridian_local::layout::{Cluster, DataDir};
+use meridian_local::{
+    error::Error as LocalError,
+    layout::{Cluster, DataDir},
+};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -39,8 +42,7 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian key list --region eu-west-1 --json
   meridian key list --region eu-west-1 --endpoint https://kms.eu.internal
 A local cluster is read as its first account's root. Otherwise credentials, Region and endpoint
-come from your AWS configuration, and that endpoint must belong to the deployment.
-Exits with 1 if a Region or a key could not be read.";
+come from your AWS configuration, and that endpoint must belong to the deployment.";
 
 /// Flags of `key list`.
 #[derive(Debug, Args)]
@@ -197,11 +199,11 @@ async fn check_endpoint(client: &Client, target: &Target) -> Result<(), String> 
 
 impl KeySource {
     fn local(dir: &DataDir) -> Result<Self, Failure> {
-        let cluster = Cluster::open(dir).map_err(|error| {
-            Failure::Description(format!(
-                "{}; for any other KMS, pass --endpoint",
-                explain(&error)
-            ))
+        let cluster = Cluster::open(dir).map_err(|error| match error {
+            LocalError::Cluster(error) => {
+                Failure::Description(format!("{error}; for any other KMS, pass --endpoint"))
+            }
+            error => error.into(),
         })?;
         let environment = local_root(dir, &cluster)?;
         let regions = cluster.data_regions().map(|plan| plan.name.to_string());
@@ -215,7 +217,7 @@ impl KeySource {
 
     fn configured(named: &[String]) -> Result<Self, ListError> {
         let environment = AwsEnvironment::of_process();
-        // The client refuses an invalid URL, with exit code 1.
+        // The client refuses an invalid URL.
         let named = named
             .iter()
             .map(|text| read_endpoint(text).unwrap_or((None, text.clone())));

@@ -38,14 +38,14 @@ pub enum KeyStopCommand {
   meridian key stop mrk-0123... --timeout 30s --json
 
 Clients get DisabledException until `meridian key resume`. Nothing is destroyed.
-Exits with 0 only if every Region confirms. An unreachable Region applies the stop as soon as it
-is in contact with one that has it.")]
+It fails unless every Region confirms. An unreachable Region applies the stop as soon as it is in
+contact with one that has it.")]
     Stop(KeyStopArgs),
     /// Allow a stopped key to be used again in every Region.
     #[command(after_help = "Examples:
   meridian key resume alias/payments
 
-A key that is also disabled stays disabled. Exits with 0 only if every Region confirms.")]
+A key that is also disabled stays disabled. It fails unless every Region confirms.")]
     Resume(KeyStopArgs),
     /// Limit how long a partitioned Region can use a key after it is stopped.
     #[command(after_help = "Examples:
@@ -65,9 +65,7 @@ of the bound refuses the key, whether or not it is stopped. Keys have no bound b
     /// Show whether a key is stopped or has a bound in each Region.
     #[command(after_help = "Examples:
   meridian key status alias/payments
-  meridian key status mrk-0123... --json
-
-Exits with 0 if every Region responds, whether or not the key is stopped.")]
+  meridian key status mrk-0123... --json")]
     Status(KeyStopArgs),
 }
 

@@ -34,7 +34,7 @@ pub enum RootKeyCommand {
     Rotate(RotateArgs),
     /// Retire a Region's earlier root keys, once every node has the newest in its file. Also
     /// enrolls a key from a file without any of the Region's keys, which nodes do not do by
-    /// themselves. Exits with 1 if there is nothing to retire.
+    /// themselves. Fails if there is nothing to retire.
     #[command(after_help = "Examples:
   meridian root-key retire --file root.key --admin 10.1.0.11:9101 --ca ca.pem --cert operator.pem --key-file operator.key")]
     Retire(RetireArgs),

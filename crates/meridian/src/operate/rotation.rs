@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use kms_admin::{access::Access, admin_messages as messages};
-use kms_os::say;
+use kms_os::{say, verdict::Checks};
 use kms_types::{KeyId, Region};
 use serde_json::{Value, json};
 
@@ -52,7 +52,6 @@ pub async fn run(command: &RotationCommand) -> Result<(), Failure> {
         let name = region.map(|region| region.to_string()).unwrap_or_default();
         all.push((name, answer));
     }
-    // A Region that is down has a line like the others; only without any answer the command fails.
     if all.iter().all(|(_, reply)| reply.is_err())
         && let Some((_, Err(error))) = all.pop()
     {
@@ -65,7 +64,9 @@ pub async fn run(command: &RotationCommand) -> Result<(), Failure> {
     }
     let answer: Vec<Value> = all.iter().map(as_json).collect();
     say::answer(args.json, &answer, || all.iter().for_each(print));
-    Ok(())
+    let is_partial = all.iter().any(|(_, reply)| reply.is_err());
+    let checks = Checks::default().skip_if(is_partial, "not every Region could be checked");
+    Ok(checks.conclude()?)
 }
 
 fn regions(args: &StatusArgs, access: &Access) -> Vec<Option<Region>> {

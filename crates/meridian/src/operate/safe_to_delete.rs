@@ -1,15 +1,23 @@
 //! `meridian key safe-to-delete`: who would miss a key. Never says `safe` of what it could not see.
 
+mod evidence;
+mod rule;
+
 use clap::Args;
-use kms_audit::{Filter, Question, Use};
-use kms_os::{say, span::Span};
-use kms_types::{Operation, UsageOperation};
+use kms_os::{
+    say,
+    span::Span,
+    verdict::{Checks, Verdict},
+};
+use kms_types::Timestamp;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-use super::audit::{
-    Asked, Found, Place, Unseen, answer, describe_gap, escape_text, seconds, since,
+use self::{
+    evidence::{Evidence, is_crypto},
+    rule::{DeletionVerdict, judge},
 };
+use super::audit::{ago, answer, escape_text, since};
 use crate::{failure::Failure, operate::target::Target};
 
 /// Flags of `key safe-to-delete`.
@@ -17,11 +25,13 @@ use crate::{failure::Failure, operate::target::Target};
 pub struct SafeToDeleteArgs {
     /// Key id, key ARN or alias.
     key: String,
-    /// How long the key must have been unused.
+    /// How long the key must have been unused, or disabled.
     #[arg(long, value_name = "SPAN", default_value = "90d")]
     unused_for: Span,
+    /// Call any idle key safe, and accept the loss of data that is still encrypted under it.
+    #[arg(long)]
+    accept_idle: bool,
     /// Accept that records of a removed or replaced node, or from before a restore, may be lost.
-    /// Without this flag the verdict is `unknown` until that loss is older than --unused-for.
     #[arg(long)]
     ignore_former_nodes: bool,
     #[command(flatten)]
@@ -31,170 +41,139 @@ pub struct SafeToDeleteArgs {
     json: bool,
 }
 
-/// What can be said.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
-    /// Somebody used it lately.
-    InUse,
-    /// Nobody did, as far as everything is known.
-    Safe,
-    /// Something is not known.
-    Unknown,
-}
-
-impl Verdict {
-    fn name(self) -> &'static str {
-        match self {
-            Self::InUse => "in use",
-            Self::Safe => "safe",
-            Self::Unknown => "unknown",
-        }
-    }
-}
-
 /// Runs the command. It fails unless the key is safe to delete.
 pub(super) async fn run(args: &SafeToDeleteArgs) -> Result<(), Failure> {
-    let place = Place::everywhere(args.access.clone(), args.json);
-    let mut asked = Asked::of(&place).await?;
-    asked.about(&args.key).await?;
-    let found = asked.ask(&Question::Uses(Filter::default()), 0).await?;
-    // By a faster clock, a recent use would look old.
-    let report = Report::of(
-        &found,
-        asked.clocks.slowest_s(),
-        asked.clocks.slowest_known_s(),
-        args,
-    );
-    answer(args.json, &report.as_json(&found), || report.print(&found));
-    match report.verdict {
-        Verdict::Safe => Ok(()),
-        Verdict::InUse | Verdict::Unknown => Err(Failure::NotSafeToDelete(report.verdict.name())),
-    }
+    let evidence = evidence::collect(args).await?;
+    let report = Report::of(&evidence, args);
+    answer(args.json, &report.as_json(), || report.print());
+    Ok(report.checks.conclude()?)
 }
 
-struct Report {
-    verdict: Verdict,
-    /// Why nobody can know.
+struct Report<'a> {
+    evidence: &'a Evidence,
+    checks: Checks,
+    /// Why nobody can know, and what to do.
     doubts: Vec<String>,
-    /// The last cryptographic use that any Region remembers, in seconds since 1970.
-    last_s: Option<u32>,
-    now_s: u32,
+    ask_again_at: Option<String>,
     unused_for: Span,
-    aliases: BTreeSet<String>,
+    aliases: BTreeSet<&'a str>,
     grants: u64,
 }
 
-impl Report {
-    fn of(found: &Found, now_s: u32, known_s: u32, args: &SafeToDeleteArgs) -> Self {
-        let unused_for = args.unused_for;
-        let earliest_s = now_s.saturating_sub(seconds(unused_for.as_ms()));
-        // If `now_s` is a guess, the period may start as early as this.
-        let checked_from_s = known_s.saturating_sub(seconds(unused_for.as_ms()));
-        let of_records = found.uses.uses.iter().filter(|found| is_crypto(found));
-        let of_records = of_records.map(|found| found.last_s).max();
-        // Regions remember the last use of a key for longer than records are kept.
-        let remembered = found.keys.iter().filter_map(|reply| reply.last_used_ms);
-        let last_s = remembered.map(seconds).max().max(of_records);
-        // A former node can only have lost records from about the time when its copy ends.
-        let is_relevant = |unseen: &&Unseen| {
-            let is_recent = unseen
-                .copied_until_s
-                .is_none_or(|until| until >= checked_from_s);
-            !unseen.former || is_recent && !args.ignore_former_nodes
+impl<'a> Report<'a> {
+    fn of(evidence: &'a Evidence, args: &SafeToDeleteArgs) -> Self {
+        let period = args.unused_for;
+        let was_attempted = evidence.last_attempt_s >= Some(evidence.from_s);
+        let verdict = match &evidence.key {
+            Some(key) if !args.accept_idle => Some(judge(key, evidence.from_s)),
+            _ if was_attempted => Some(DeletionVerdict::InUse),
+            _ => args.accept_idle.then_some(DeletionVerdict::Safe),
         };
-        let mut doubts: Vec<String> = found
-            .unseen
-            .iter()
-            .filter(is_relevant)
-            .map(|unseen| match unseen.node {
-                Some(node) if unseen.former => format!(
-                    "the last records of node {node} of {} may be lost: {}; \
-                     --ignore-former-nodes accepts that",
-                    unseen.region, unseen.why
-                ),
-                Some(node) => format!(
-                    "node {node} of {} could not be checked: {}",
-                    unseen.region, unseen.why
-                ),
-                None if unseen.former => format!(
-                    "{}: {}; --ignore-former-nodes accepts that",
-                    unseen.region, unseen.why
-                ),
-                None => format!("{} could not be checked: {}", unseen.region, unseen.why),
-            })
-            .collect();
-        let gaps = found.uses.coverage.gaps.iter();
-        let gaps = gaps.filter(|gap| gap.overlaps(Some(checked_from_s), None));
-        doubts.extend(gaps.map(describe_gap));
-        let uncertain_s = checked_from_s..earliest_s;
-        if last_s.is_some_and(|last| uncertain_s.contains(&last)) {
-            doubts.push("a Region cannot tell its time, so the last use may be recent".to_owned());
-        }
-        let is_known = found.keys.iter().any(|reply| reply.is_there);
-        if !is_known {
-            doubts.push("no Region that was queried has this key".to_owned());
-        }
-        let verdict = match last_s.is_some_and(|last| last >= earliest_s) {
-            true => Verdict::InUse,
-            false if doubts.is_empty() => Verdict::Safe,
-            false => Verdict::Unknown,
+        let period_after = |start_s: u32| {
+            let start_ms = (u64::from(start_s) + 1) * 1_000;
+            Timestamp::from_millis(start_ms.saturating_add(period.as_ms())).to_rfc3339()
         };
-        let replies = || found.keys.iter();
-        let grants = replies().map(|reply| reply.grants).max();
+        let replies = || evidence.found.keys.iter().map(|(_, reply)| reply);
+        let mut doubts = Vec::from_iter(evidence.doubts.iter().cloned());
+        let mut ask_again_at = None;
+        match verdict {
+            Some(DeletionVerdict::Safe | DeletionVerdict::InUse) => {}
+            Some(DeletionVerdict::TooRecent { since_s }) => {
+                let at = ask_again_at.insert(period_after(since_s));
+                doubts.push(format!(
+                    "it was created or disabled in the last {period}, or the retained records are \
+                     newer than that: disable it if it is enabled, and ask again at {at}"
+                ));
+            }
+            Some(DeletionVerdict::NeedsDisabling) => {
+                let at = ask_again_at.insert(period_after(evidence.now_s));
+                doubts.push(format!(
+                    "it is idle, but ciphertexts, a grant or its public key may still need it: \
+                     disable it in every Region now, and ask again at {at}"
+                ));
+            }
+            None if replies().any(|reply| reply.is_there) => doubts
+                .push("a node cannot report the key's age and state until it is upgraded".into()),
+            None => {}
+        }
+        let checks = Checks::default()
+            .fail_if(verdict == Some(DeletionVerdict::InUse), "the key is in use")
+            .skip_if(
+                verdict != Some(DeletionVerdict::Safe) || !doubts.is_empty(),
+                "the key is not known to be safe to delete",
+            );
+        let aliases = replies().flat_map(|reply| &reply.aliases);
         Self {
-            verdict,
+            evidence,
+            checks,
             doubts,
-            last_s,
-            now_s,
-            unused_for,
-            aliases: replies().flat_map(|reply| reply.aliases.clone()).collect(),
-            grants: grants.unwrap_or_default(),
+            ask_again_at,
+            unused_for: period,
+            aliases: aliases.map(String::as_str).collect(),
+            grants: replies()
+                .map(|reply| reply.grants)
+                .max()
+                .unwrap_or_default(),
         }
     }
 
-    fn as_json(&self, found: &Found) -> Value {
+    fn verdict(&self) -> &'static str {
+        match self.checks.verdict() {
+            Verdict::Passed => "safe",
+            Verdict::Inconclusive => "unknown",
+            Verdict::Failed => "in use",
+        }
+    }
+
+    fn as_json(&self) -> Value {
         json!({
-            "verdict": self.verdict.name(),
-            "last_used_s": self.last_s,
+            "verdict": self.verdict(),
+            "last_used_s": self.evidence.last_used_s,
             "unknown": &self.doubts,
+            "ask_again_at": &self.ask_again_at,
             "aliases": &self.aliases,
             "grants": self.grants,
-            "uses": &found.uses.uses,
+            "uses": &self.evidence.found.uses.uses,
             "statement": statement(self.unused_for),
         })
     }
 
-    fn print(&self, found: &Found) {
-        let last = self.last_s.map(|last| {
-            let ago = super::audit::ago(self.now_s.saturating_sub(last));
-            format!("last used {ago}")
-        });
-        let last = last.unwrap_or_else(|| match self.verdict {
-            Verdict::Unknown => "no use was found, but not everything could be checked".to_owned(),
-            Verdict::Safe | Verdict::InUse => {
-                "never used, according to the retained records".to_owned()
-            }
-        });
-        say!("{}: {last}", self.verdict.name());
+    fn print(&self) {
+        let Evidence {
+            found,
+            now_s,
+            last_used_s,
+            last_attempt_s,
+            ..
+        } = self.evidence;
+        let ago = |time_s: u32| ago(now_s.saturating_sub(time_s));
+        match last_used_s {
+            Some(last_s) => say!("{}: last used {}", self.verdict(), ago(*last_s)),
+            None => say!("{}: no use was found", self.verdict()),
+        }
+        if let Some(attempt_s) = last_attempt_s.filter(|_| last_attempt_s > last_used_s) {
+            say!("  somebody tried to use it {}", ago(attempt_s));
+        }
         for doubt in &self.doubts {
             say!("  {}", escape_text(doubt));
         }
-        let users = found.uses.uses.iter().filter(|found| is_crypto(found));
+        let users = found.uses.uses.iter();
+        let users = users.filter(|found| is_crypto(found) || !found.refused.is_empty());
         for found in users.take(10) {
-            let ago = super::audit::ago(self.now_s.saturating_sub(found.last_s));
             let contexts: Vec<&str> = found.contexts.iter().map(String::as_str).collect();
             let with = match contexts.is_empty() {
                 true => String::new(),
                 false => format!(", with {}", contexts.join(", ")),
             };
             say!(
-                "  {} {ago}{}",
+                "  {} {}{}",
                 escape_text(&found.caller),
+                ago(found.last_s),
                 escape_text(&with)
             );
         }
         if !self.aliases.is_empty() {
-            let aliases: Vec<&str> = self.aliases.iter().map(String::as_str).collect();
+            let aliases = Vec::from_iter(self.aliases.iter().copied());
             say!("  {} points to it", aliases.join(", "));
         }
         if self.grants > 0 {
@@ -209,15 +188,6 @@ impl Report {
             serde_json::to_string_pretty(&statement(self.unused_for)).unwrap_or_default()
         );
     }
-}
-
-/// Whoever looks at a key does not use it.
-fn is_crypto(found: &Use) -> bool {
-    let is_use = |name: &String| {
-        let operation = name.parse::<Operation>().ok();
-        operation.and_then(UsageOperation::of).is_some()
-    };
-    found.done.keys().any(is_use)
 }
 
 /// `kms:TrailingDaysWithoutKeyUsage` is a condition key of AWS.

@@ -8,7 +8,7 @@ use kms_admin::{
     admin_messages::{ExposuresRequest, NodeStatus},
 };
 use kms_failover::risk::secrets::{INVENTORY, SecretEntry, SecretKind, StolenFile, is_named};
-use kms_os::{say, say_err, table::escape_text};
+use kms_os::{say, say_err, table::escape_text, verdict::Checks};
 use kms_state::{Level, RegionRole};
 use kms_types::Region;
 use serde_json::{Value, json};
@@ -22,8 +22,8 @@ pub(crate) const EXAMPLES: &str = "Examples:
   meridian secrets
   meridian secrets --acknowledge old-data --acknowledge thief-changes
 
-`kit replace --stolen` and `region rekey --stolen` report a theft. This command then exits with 1
-until each secret is replaced or acknowledged.";
+`kit replace --stolen` and `region rekey --stolen` report a theft. This command then fails until
+each secret is replaced or acknowledged.";
 
 #[derive(Debug, Args)]
 pub(crate) struct SecretsArgs {
@@ -100,12 +100,16 @@ pub(crate) async fn run(args: SecretsArgs) -> Result<(), Failure> {
         exposures.unchecked.extend(delivery.failures);
     }
     say::answer(args.json, &exposures.as_json(), || exposures.print());
-    let why = match () {
-        () if !exposures.unchecked.is_empty() => "not everything could be checked",
-        () if args.acknowledge.is_empty() && !exposures.is_empty() => "stolen secrets still work",
-        () => return Ok(()),
-    };
-    Err(Failure::Description(why.into()))
+    let checks = Checks::default()
+        .fail_if(
+            args.acknowledge.is_empty() && !exposures.is_empty(),
+            "stolen secrets still work",
+        )
+        .skip_if(
+            !exposures.unchecked.is_empty(),
+            "not everything could be checked",
+        );
+    Ok(checks.conclude()?)
 }
 
 impl<'a> Theft<'a> {
@@ -306,11 +310,9 @@ impl Exposures {
         let mut at_witnesses = BTreeSet::new();
         let mut at_data_regions = BTreeSet::new();
         for (region, serving) in regions.unwrap_or_default() {
-            if !serving.is_complete {
-                all.unchecked
-                    .insert(format!("{region}: not every node serves"));
-            }
             let mut request = request(&region);
+            // Thefts are replicated, so any node can tell that there is none.
+            let mut needs_every_node = serving.nodes.is_empty() || !request.stolen.is_empty();
             for (at, mut node) in serving.nodes.into_iter().enumerate() {
                 // Only recorded exposures differ between nodes.
                 if at > 0 && serving.level < Level::NOTICES {
@@ -318,6 +320,7 @@ impl Exposures {
                 }
                 match node.exposures(request.clone()).await {
                     Ok(reply) => {
+                        needs_every_node |= !reply.thefts.is_empty() || !reply.notices.is_empty();
                         match serving.is_witness {
                             true => at_witnesses.extend(reply.thefts),
                             false => at_data_regions.extend(reply.thefts),
@@ -336,6 +339,10 @@ impl Exposures {
                     }
                     Err(error) => all.unchecked.extend([format!("{region}: {error}")]),
                 }
+            }
+            if needs_every_node && !serving.is_complete {
+                all.unchecked
+                    .insert(format!("{region}: not every node serves"));
             }
             // Without a response, every kind counts as exposed.
             for name in request.stolen {

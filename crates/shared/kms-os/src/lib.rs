@@ -16,4 +16,5 @@ pub mod staleness;
 pub mod stdin;
 pub mod system;
 pub mod table;
+pub mod verdict;
 pub mod write_monitor;

@@ -6,7 +6,7 @@ use kms_os::{error::explain, net::with_port};
 use kms_pki::api_tls::client_config;
 use kms_types::Region;
 use serde_json::{Value, json};
-use std::{sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use crate::{journal::ClientAccess, profile::split_address};
 
@@ -61,6 +61,14 @@ pub(crate) async fn run(
         }
         Err(error) => ClientCheck::NotChecked(explain(&error) + &bundle.err().unwrap_or_default()),
     }
+}
+
+/// Returns `true` if `AWS_CA_BUNDLE` has every certificate of the file `bundle`.
+pub fn clients_trust(bundle: &Path) -> bool {
+    let (Ok(needed), Ok(trusted)) = (kms_os::file::read_text_file(bundle), ca_bundle()) else {
+        return false;
+    };
+    needed.lines().all(|line| trusted.contains(line))
 }
 
 /// An operator who installs other certificates names their authority as clients do.

@@ -54,8 +54,6 @@ pub enum RecoveryError {
     #[error("no node responds to this kit. Unless the kit has been replaced, pass the cluster \
          address of a running node with --peer{}", lines(.0))]
     NoPeer(Vec<String>),
-    #[error("the recovery kit is not known to cover every Region")]
-    KitCheckFailed,
     #[error("not every Region has confirmed; repeat the command when they can:{}", lines(.0))]
     NotEverywhere(Vec<String>),
     #[error(

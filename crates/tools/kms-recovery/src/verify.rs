@@ -9,10 +9,11 @@ use kms_admin::{
 };
 use kms_client::sweep::Progress;
 use kms_os::error::explain;
-use kms_types::limits::MOST_CLOCK_STEP_MS;
+use kms_types::{Region, limits::MOST_CLOCK_STEP_MS};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+pub use crate::client_check::clients_trust;
 use crate::{
     client_check::{self, ClientCheck},
     directories::node_name,
@@ -33,6 +34,32 @@ pub struct Verification {
     pub problems: Vec<String>,
     /// The nodes to which no client request was possible, each with the reason.
     pub unchecked: Vec<String>,
+}
+
+/// What recovered Regions still need, although they serve.
+#[derive(Debug, Default)]
+pub struct Warnings {
+    /// One sentence for each Region that needs something, or could not be checked.
+    pub texts: Vec<String>,
+    /// Whether a Region could not be checked.
+    pub is_partial: bool,
+}
+
+enum Warning {
+    Found(String),
+    Unchecked(String),
+}
+
+impl FromIterator<Warning> for Warnings {
+    fn from_iter<I: IntoIterator<Item = Warning>>(warnings: I) -> Self {
+        let mut all = Self::default();
+        for warning in warnings {
+            all.is_partial |= matches!(warning, Warning::Unchecked(_));
+            let (Warning::Found(text) | Warning::Unchecked(text)) = warning;
+            all.texts.push(text);
+        }
+        all
+    }
 }
 
 /// Checks until no problem is left or the time is up. Shows problems after `quiet_for`.
@@ -124,24 +151,31 @@ async fn check_clients(kit: &Kit, journal: &Journal) -> Result<Verification, Rec
 }
 
 /// Returns a warning for each recovered Region whose time waits for a confirmation.
-pub async fn clock_warnings(kit: &Kit, journal: &Journal) -> Result<Vec<String>, RecoveryError> {
+pub async fn clock_warnings(kit: &Kit, journal: &Journal) -> Result<Warnings, RecoveryError> {
     let access = Access::new(
         kit.operator(&journal.authorities)?,
         journal.contacts.clone(),
     );
     let checks = journal.regions.keys().map(async |region| {
         let clock = async |leader: &mut AdminClient| Ok(leader.clock(Default::default()).await?);
-        let problem = match access.command(Some(region), clock).await {
-            Ok(it) if it.calendar_ms.saturating_sub(it.region_time_ms) <= MOST_CLOCK_STEP_MS => {
-                return None;
-            }
-            Ok(_) => "is still that of its backup, so rotations and deletions wait".to_owned(),
-            Err(error) => format!("could not be checked ({})", explain(&error)),
+        let text = |problem: &str| {
+            format!(
+                "the time of {region} {problem}. Review it with \
+                 `meridian region clock --in {region}`, and then add `--confirm {region}`"
+            )
         };
-        Some(format!(
-            "the time of {region} {problem}. Review it with \
-             `meridian region clock --in {region}`, and then add `--confirm {region}`"
-        ))
+        match access.command(Some(region), clock).await {
+            Ok(it) if it.calendar_ms.saturating_sub(it.region_time_ms) <= MOST_CLOCK_STEP_MS => {
+                None
+            }
+            Ok(_) => Some(Warning::Found(text(
+                "is still that of its backup, so rotations and deletions wait",
+            ))),
+            Err(error) => Some(Warning::Unchecked(text(&format!(
+                "could not be checked ({})",
+                explain(&error)
+            )))),
+        }
     });
     Ok(join_all(checks).await.into_iter().flatten().collect())
 }
@@ -157,16 +191,18 @@ pub fn summary(journal: &Journal) -> String {
 }
 
 /// Returns a warning for each recovered data Region that is not known to have a new backup.
-pub async fn backup_warnings(kit: &Kit, journal: &Journal) -> Result<Vec<String>, RecoveryError> {
+pub async fn backup_warnings(kit: &Kit, journal: &Journal) -> Result<Warnings, RecoveryError> {
     let operator = kit.operator(&journal.authorities)?;
-    let checks = journal.regions.iter().map(async |(region, written)| {
-        let problem = wait_for_backup(&operator, written).await.err()?;
-        Some(format!("{region} {problem}"))
-    });
+    let regions = journal.regions.iter();
+    let checks = regions.map(|(region, written)| wait_for_backup(&operator, region, written));
     Ok(join_all(checks).await.into_iter().flatten().collect())
 }
 
-async fn wait_for_backup(operator: &Operator, written: &WrittenRegion) -> Result<(), String> {
+async fn wait_for_backup(
+    operator: &Operator,
+    region: &Region,
+    written: &WrittenRegion,
+) -> Option<Warning> {
     let began = Instant::now();
     loop {
         let views = join_all(written.nodes.values().map(|it| operator.status(it))).await;
@@ -175,19 +211,21 @@ async fn wait_for_backup(operator: &Operator, written: &WrittenRegion) -> Result
             Some(leader) => {
                 let is_witness = leader.domain_keys.is_empty();
                 if is_witness || leader.backup.is_some() {
-                    return Ok(());
+                    return None;
                 }
                 if leader.backups_configured == Some(false) {
-                    return Err("makes no backups: add [backup] to its configuration".into());
+                    return Some(Warning::Found(format!(
+                        "{region} makes no backups: add [backup] to its configuration"
+                    )));
                 }
                 if let Some(alarm) = &leader.backup_failure {
-                    return Err(format!("cannot back up: {alarm}"));
+                    return Some(Warning::Found(format!("{region} cannot back up: {alarm}")));
                 }
                 "has not finished a backup yet"
             }
         };
         if began.elapsed() >= FIRST_BACKUP_LIMIT {
-            return Err(pending.into());
+            return Some(Warning::Unchecked(format!("{region} {pending}")));
         }
         sleep(PAUSE).await;
     }

@@ -128,7 +128,7 @@ impl Order {
         said(&self.run(deployment).await?)
     }
 
-    /// Returns the text of `status --if-lost`, which exits with 1 if it predicts a failure.
+    /// Returns the text of `status --if-lost`, whatever its verdict.
     pub(crate) async fn forecast(deployment: &dyn Deployment) -> Result<String, Refused> {
         let output = Self(vec!["status".into(), "--if-lost".into()])
             .run(deployment)

@@ -21,7 +21,6 @@ pub const DIFF_EXAMPLES: &str = "Examples:
   meridian key diff --all --json
   meridian key diff --all --data-dir .meridian/local
 Without --data-dir or --operator, it finds credentials and endpoints as the AWS CLI does.
-Exits with 1 if a Region differs or could not be checked.
 
 This compares replicas. For all that the loss of a Region would break, see
 `meridian status --if-lost` on Meridian, or `meridian twin` on AWS.";

@@ -25,7 +25,9 @@ pub enum Error {
          InvalidSignatureException, that Region may need its own --endpoint REGION=URL"
     )]
     Unchecked,
-    #[error("a grant that should be withdrawn still works; see the skipped differences")]
+    #[error(
+        "a grant that should be withdrawn still works, or one is missing; see the skipped differences"
+    )]
     GrantLeft,
     #[error("the policies still decide differently; change one with `aws kms put-key-policy`")]
     PolicyLeft,

@@ -169,23 +169,25 @@ impl SyncPlan {
             .count()
     }
 
-    /// Returns whether a grant stays that should have been withdrawn.
+    /// Returns whether a grant stays that should have been withdrawn, or cannot be copied.
     pub(crate) fn leaves_grant(&self) -> bool {
+        use SkipReason::{GrantNamesRegion, NotReplaced, OriginalRevoked};
         self.skipped
             .iter()
-            .any(|it| [SkipReason::OriginalRevoked, SkipReason::NotReplaced].contains(&it.reason))
+            .any(|it| matches!(it.reason, OriginalRevoked | NotReplaced | GrantNamesRegion))
     }
 
-    /// Returns whether a policy stays different, because a copy is unsafe. Equal policies that
-    /// treat the Regions differently do not count: their author chose that.
+    /// Returns whether the policies still decide differently.
     pub fn leaves_policy(&self) -> bool {
+        use SkipReason::{MayLockOut, UnequalByItself};
         self.skipped
             .iter()
-            .any(|it| it.reason == SkipReason::MayLockOut)
+            .any(|it| matches!(it.reason, MayLockOut | UnequalByItself))
     }
 
     pub(crate) fn is_complete(&self) -> bool {
         self.unchecked.is_empty()
+            && self.undecided.is_empty()
             && self
                 .skipped
                 .iter()

@@ -32,7 +32,7 @@ pub struct SyncArgs {
     #[arg(required_unless_present = "all")]
     key: Option<String>,
     /// Align all multi-Region keys in the --from Region, but skip changes that may widen access,
-    /// and then exit with 1. Never asks, so it needs --plan or `--confirm all`.
+    /// and then fail. Never asks, so it needs --plan or `--confirm all`.
     #[arg(long, conflicts_with = "key")]
     all: bool,
     /// With --all, also apply changes that may widen access.
@@ -89,11 +89,19 @@ async fn sync_one(api: &KmsApi, args: &SyncArgs, name: &str) -> Result<(), Error
             say!("Differences that this plan leaves: {}.", plan.skipped.len());
         }
     });
-    match plan.is_complete() {
-        true if plan.leaves_grant() => result.and(Err(Error::GrantLeft)),
-        true if plan.leaves_policy() => result.and(Err(Error::PolicyLeft)),
-        true => result,
-        false => result.and(Err(Error::Unchecked)),
+    result.and(conclude(std::slice::from_ref(&plan), false))
+}
+
+/// Judges the differences that the plans leave. A known one outranks a Region that was not read.
+fn conclude(plans: &[SyncPlan], has_unchecked_keys: bool) -> Result<(), Error> {
+    match plans.iter().map(SyncPlan::withheld).sum() {
+        0 if plans.iter().any(SyncPlan::leaves_grant) => Err(Error::GrantLeft),
+        0 if plans.iter().any(SyncPlan::leaves_policy) => Err(Error::PolicyLeft),
+        0 if has_unchecked_keys || !plans.iter().all(SyncPlan::is_complete) => {
+            Err(Error::Unchecked)
+        }
+        0 => Ok(()),
+        withheld => Err(Error::Withheld(withheld)),
     }
 }
 
@@ -181,7 +189,7 @@ async fn sync_all(api: &KmsApi, args: &SyncArgs) -> Result<(), Error> {
             .into_iter()
             .map(|region| (region, "no key is there; check --to".to_owned())),
     );
-    let withheld = plans.iter().map(SyncPlan::withheld).sum();
+    let withheld: usize = plans.iter().map(SyncPlan::withheld).sum();
     let output = json!({"keys": plans, "unchecked": unchecked, "withheld": withheld});
     say::answer(args.json, &output, || {
         for (subject, reason) in &unchecked {
@@ -190,15 +198,7 @@ async fn sync_all(api: &KmsApi, args: &SyncArgs) -> Result<(), Error> {
         say!("Multi-Region keys compared: {}.", plans.len());
     });
     check_failures(failures)?;
-    match withheld {
-        _ if !unchecked.is_empty() || !plans.iter().all(SyncPlan::is_complete) => {
-            Err(Error::Unchecked)
-        }
-        0 if plans.iter().any(SyncPlan::leaves_grant) => Err(Error::GrantLeft),
-        0 if plans.iter().any(SyncPlan::leaves_policy) => Err(Error::PolicyLeft),
-        0 => Ok(()),
-        _ => Err(Error::Withheld(withheld)),
-    }
+    conclude(&plans, !unchecked.is_empty())
 }
 
 /// KMS has no conditional writes, so a key is read again just before it is changed. Another key's

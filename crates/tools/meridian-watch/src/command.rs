@@ -36,7 +36,7 @@ pub struct WatchArgs {
     /// Print the built-in rules and exit.
     #[arg(long, conflicts_with_all = ["rules", "check"])]
     print_rules: bool,
-    /// Validate the rules and exit.
+    /// Check that the rules are valid and can match, and exit.
     #[arg(long)]
     check: bool,
     #[command(flatten)]
@@ -101,10 +101,15 @@ pub async fn run(
             args.json,
             &json!({ "rules": names, "warnings": warnings }),
             || {
-                say!("The rules are valid: {}.", escape_text(&names.join(", ")));
+                if warnings.is_empty() {
+                    say!("The rules are valid: {}.", escape_text(&names.join(", ")));
+                }
             },
         );
-        return Ok(());
+        return match warnings.is_empty() {
+            true => Ok(()),
+            false => Err(Error::IneffectiveRules),
+        };
     }
     let mut regions: Vec<_> = args
         .regions

@@ -12,6 +12,8 @@ pub enum Error {
         column: usize,
         message: String,
     },
+    #[error("the rules would miss events; correct what the warnings name")]
+    IneffectiveRules,
     #[error("another watcher is using `{}`; give each its own --checkpoint", .0.display())]
     CheckpointInUse(PathBuf),
     #[error("cannot resume; restore the checkpoint, or delete it and start with --since")]

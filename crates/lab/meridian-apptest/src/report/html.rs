@@ -1,7 +1,10 @@
 //! The report as one HTML file, in the style of a drill's.
 
 use maud::html;
-use meridian_report::html::{document, table};
+use meridian_report::{
+    class_of,
+    html::{document, table},
+};
 
 use super::{Report, Severity, outline::DEFAULTS_HEADING};
 
@@ -10,7 +13,7 @@ impl Report {
         let runs = html! {
             @for run in &self.runs {
                 tr {
-                    td.mark.(run.verdict.class()) { (run.verdict.word()) }
+                    td.mark.(class_of(run.verdict)) { (run.verdict.word()) }
                     td { code { (run.name) } }
                     td { (run.fault) }
                     td.detail { (run.detail) }
@@ -21,8 +24,8 @@ impl Report {
         };
         let defaults = self.default_lines();
         let body = html! {
-            h1 { code { (self.command) } " " span.badge.(self.verdict.class()) { (self.verdict.word()) } }
-            div.verdict.(self.verdict.class()) {
+            h1 { code { (self.command) } " " span.badge.(class_of(self.verdict)) { (self.verdict.word()) } }
+            div.verdict.(class_of(self.verdict)) {
                 (self.summary())
                 @if let Some(remarks) = self.verdict_remarks() { " (" (remarks) ")" }
                 @if let Some(stopped) = &self.stopped { pre.wide { "Stopped: " (stopped) } }

@@ -3,7 +3,7 @@
 use clap::error::ErrorKind;
 use kms_admin::confirm::Cost;
 use kms_client::AwsEnvironment;
-use kms_os::{say, system::OsEntropy};
+use kms_os::{say, system::OsEntropy, verdict::CheckError};
 use meridian_local::{
     control,
     environment::Environment,
@@ -373,6 +373,12 @@ impl Runner<'_> {
         let run = self.described(seed);
         let report = Report::not_begun(self.definition, &run, observer, &failure);
         self.write(store, &report)?;
+        // The exit code must agree with the report.
+        let failure = match report.outcome {
+            _ if failure.is_interrupt() => Error::Interrupted,
+            Verdict::Inconclusive => Error::Local(CheckError::Skipped(failure.explain()).into()),
+            Verdict::Passed | Verdict::Failed => failure,
+        };
         Ok((report, Err(failure)))
     }
 
@@ -391,7 +397,7 @@ impl Runner<'_> {
         store.write("junit.xml", &junit::xml(std::slice::from_ref(report)))?;
         store.write("timeline.txt", &report.text())?;
         // This run is among them by now.
-        let runs = history::runs(store.of_drill())?;
+        let (runs, _) = history::runs(store.of_drill())?;
         store.write("report.html", &html::page(report, &runs))?;
         Ok(())
     }
@@ -416,17 +422,13 @@ fn to_json(value: &impl serde::Serialize) -> Result<String, Error> {
 }
 
 fn verdict(report: &Report) -> Result<(), Error> {
-    match report.verdict {
-        RunStatus::Passed => Ok(()),
-        RunStatus::Failed if report.outcome == Verdict::Inconclusive => {
+    let failed = report.failed().filter(|it| it.outcome == Verdict::Failed);
+    match (report.verdict, failed.count()) {
+        (RunStatus::Passed, _) => Ok(()),
+        (RunStatus::Interrupted, 0) => Err(Error::Interrupted),
+        (RunStatus::Failed, _) if report.outcome == Verdict::Inconclusive => {
             Err(Error::Inconclusive(report.failed().count()))
         }
-        RunStatus::Failed => Err(Error::ChecksFailed(
-            report
-                .failed()
-                .filter(|it| it.outcome == Verdict::Failed)
-                .count(),
-        )),
-        RunStatus::Interrupted => Err(Error::Interrupted),
+        (RunStatus::Failed | RunStatus::Interrupted, failed) => Err(Error::ChecksFailed(failed)),
     }
 }

@@ -31,7 +31,7 @@ pub(super) async fn run(command: &InjectCommand) -> Result<(), Error> {
         Err(ResolveError::Cluster(error)) => return Err(error),
         Err(usage) => clap::Error::raw(ErrorKind::InvalidValue, format!("{usage}\n")).exit(),
     };
-    let mut warnings = match &mut fault {
+    let warnings = match &mut fault {
         Fault::Call(fault) => faults::resolve_keys(&dir, fault).await?,
         _ => Vec::new(),
     };
@@ -42,7 +42,7 @@ pub(super) async fn run(command: &InjectCommand) -> Result<(), Error> {
     if let Fault::Process { action, nodes } = &record.fault
         && *action == Action::Start
     {
-        warnings = faults::failed_starts(&dir, nodes).await?;
+        faults::await_start(&dir, nodes).await?;
     }
     let mut text = record.description.replacen("  ", ": ", 1);
     if record.active {

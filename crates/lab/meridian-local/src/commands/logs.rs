@@ -50,6 +50,9 @@ pub(super) async fn run(args: &LogsArgs) -> Result<(), Error> {
         .collect();
     logs.iter_mut().for_each(|log| log.print_tail(args.lines));
     if !args.follow {
+        for log in &logs {
+            File::open(&log.path).map_err(crate::error::io_error("read", &log.path))?;
+        }
         return Ok(());
     }
     loop {

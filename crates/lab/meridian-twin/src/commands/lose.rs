@@ -22,8 +22,8 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian twin lose us-east-1 prod.twin --region-aware 'checkout-*'
   meridian twin lose us-east-1 prod.twin --allow-unjudged 2% --allow-unchecked sample
 
-Makes no requests. Exits with 1 if a call would fail, or if the verdict is inconclusive because
-calls could not be judged, files were skipped or a check could not be made.";
+Makes no requests. The verdict is inconclusive if calls could not be judged, files were skipped or a
+check could not be made.";
 
 /// Flags of `twin lose`.
 #[derive(Debug, Args)]

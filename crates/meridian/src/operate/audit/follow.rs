@@ -39,7 +39,8 @@ pub(super) async fn run(
         tokio::time::sleep(POLL_INTERVAL).await;
         let polled_at = Instant::now();
         let (found, views) = join(asked.newest(&filter, usize::MAX), asked.access.views()).await;
-        let found = found?;
+        let mut found = found?;
+        found.keep_gaps_within(&filter);
         // The query reports the nodes that do not respond.
         let views = views.unwrap_or_default();
         let gaps_now = table::gaps(&found.events.coverage, &found.unseen);

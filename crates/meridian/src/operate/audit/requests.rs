@@ -195,11 +195,9 @@ fn windows(from_s: u32, log: Option<(u32, u32)>, records: u64) -> Vec<(u32, Opti
 
 /// Returns what may be missing of the records of `region` since `from_s`.
 fn gaps(region: &Region, from_s: u32, coverage: &Coverage, unseen: &[Unseen]) -> Vec<String> {
-    let is_over =
-        |log: &Unseen| log.former && log.copied_until_s.is_some_and(|until_s| until_s < from_s);
     let unseen = unseen
         .iter()
-        .filter(|log| log.region == region.as_str() && !is_over(log));
+        .filter(|log| log.region == region.as_str() && log.may_lack_records_from(from_s));
     let logs = unseen.map(|log| match log.node {
         Some(node) => format!(
             "the log of node {node} of {region} may be incomplete: {}",

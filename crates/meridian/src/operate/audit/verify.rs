@@ -3,7 +3,7 @@
 
 use clap::Args;
 use kms_audit::{LogText, Problem, RememberedLog, Verdict, verify};
-use kms_os::say;
+use kms_os::{say, verdict::Checks};
 use serde_json::{Value, json};
 use std::{path::PathBuf, thread, time::Duration};
 
@@ -63,23 +63,47 @@ struct Judged {
 
 pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
     let mut report = Report::of(args)?;
-    // The first records of a node may not have reached another Region yet.
-    if args.logs.are_all() && report.has_unchecked_records {
+    let mut is_behind = false;
+    // The newest records of a node may not have reached another Region yet.
+    let has_new_records = report.judged.iter().any(|log| log.verdict.not_covered > 0);
+    if args.logs.are_all() && (report.has_unchecked_records || has_new_records) {
         thread::sleep(UNTIL_REMEMBERED);
-        report = Report::of(args)?;
+        let earlier = std::mem::replace(&mut report, Report::of(args)?);
+        is_behind = earlier.judged.iter().any(|before| {
+            let mut logs = report.judged.iter();
+            logs.any(|log| log.name == before.name && log.covered_until() < before.end())
+        });
     }
     say::answer(args.json, &report.as_json(), || report.print());
-    let is_sound = |log: &Judged| log.verdict.problems.is_empty() && log.text.unreadable.is_empty();
+    let logs = || report.judged.iter();
+    // No node has two logs.
     let is_planted = |log: &Judged| report.not_remembered.contains(&log.directory);
-    // In a whole cluster, a node without records has nothing to check. No node has two logs.
-    let is_answered = match args.logs.are_all() {
-        true if report.has_unchecked_records || !report.absent.is_empty() => false,
-        true => !report.judged.is_empty() && !report.judged.iter().any(is_planted),
-        false => report.not_remembered.is_empty(),
+    // In a whole cluster, a node without records has nothing to check.
+    let lacks_hashes = match args.logs.are_all() {
+        true => report.has_unchecked_records || !report.absent.is_empty() || logs().len() == 0,
+        false => !report.not_remembered.is_empty(),
     };
-    match is_answered && report.missing.is_empty() && report.judged.iter().all(is_sound) {
-        true => Ok(()),
-        false => Err(Failure::NotGenuine),
+    let is_changed = logs().any(|log| !sentences(log).is_empty() || is_planted(log));
+    let checks = Checks::default()
+        .fail_if(
+            is_changed || !report.missing.is_empty(),
+            "the audit records do not match their stored hashes",
+        )
+        .skip_if(
+            lacks_hashes || is_behind,
+            "no other Region stores hashes of some audit records, so they could not be verified",
+        );
+    Ok(checks.conclude()?)
+}
+
+impl Judged {
+    /// The number of the first record that has no stored hash.
+    fn covered_until(&self) -> u64 {
+        self.remembered.first + self.remembered.leaves.len() as u64
+    }
+
+    fn end(&self) -> u64 {
+        self.covered_until() + self.verdict.not_covered
     }
 }
 

@@ -10,11 +10,15 @@ use kms_failover::risk::{
 };
 use kms_types::{AccountId, KeyArn, KeyId};
 use meridian_drift::{AccessGap, ReplicaComparer, ReplicaGap};
+use meridian_local::layout::Cluster;
 use shell_words::quote;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ForecastArgs, Forecasts};
-use crate::operate::key_target::api_bundle;
+use crate::operate::{
+    key_target::{api_bundle, local_root},
+    target::Target,
+};
 
 /// A default profile is often one for AWS, so it is used only if the operator names it.
 const CREDENTIAL_VARIABLES: [&str; 3] = [
@@ -40,22 +44,21 @@ struct ApiTarget<'a> {
 
 pub(super) async fn compare(
     args: &ForecastArgs,
+    deployment: &Target,
     access: &Access,
     facts: &DeploymentFacts,
     forecasts: &mut Forecasts,
 ) -> NotCompared {
-    let environment = AwsEnvironment::of_process();
-    if args.profile.is_none()
-        && args.endpoint.is_empty()
-        && CREDENTIAL_VARIABLES
-            .iter()
-            .all(|it| environment.get(it).is_none())
-    {
+    let keys = replicated_keys(facts, forecasts);
+    if keys.is_empty() {
+        return NotCompared::default();
+    }
+    let Some(environment) = environment(args, deployment) else {
         return NotCompared {
             skipped: vec!["replicas".into()],
             failed: Vec::new(),
         };
-    }
+    };
     let folder = access.folder().filter(|_| args.endpoint.is_empty());
     let target = ApiTarget {
         args,
@@ -69,7 +72,6 @@ pub(super) async fn compare(
     let environment = environment.with(target.bundle.iter().map(|it| ("AWS_CA_BUNDLE", it)));
     let comparer = ReplicaComparer::new(endpoints.collect(), args.profile.clone(), environment);
 
-    let keys = replicated_keys(facts, forecasts);
     let read = comparer.reader();
     let mut reads = visit("Keys compared", &keys, async |(key, copies)| {
         (*key, read(copies).await)
@@ -108,6 +110,23 @@ pub(super) async fn compare(
     NotCompared {
         skipped,
         failed: Vec::from_iter(example),
+    }
+}
+
+/// Returns the credentials that the operator has chosen, or else a local cluster's own.
+fn environment(args: &ForecastArgs, deployment: &Target) -> Option<AwsEnvironment> {
+    let own = AwsEnvironment::of_process();
+    let is_chosen = args.profile.is_some()
+        || !args.endpoint.is_empty()
+        || CREDENTIAL_VARIABLES.iter().any(|it| own.get(it).is_some());
+    match deployment {
+        _ if is_chosen => Some(own),
+        Target::Local(dir) => {
+            let dir = dir.data_dir().ok()?;
+            let root = local_root(&dir, &Cluster::open(&dir).ok()?).ok()?;
+            Some(root.with([("AWS_CA_BUNDLE", dir.api_ca().display().to_string())]))
+        }
+        Target::Operator(_) | Target::Node(..) => None,
     }
 }
 

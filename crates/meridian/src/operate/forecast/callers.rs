@@ -36,13 +36,14 @@ pub(super) struct Period {
 }
 
 /// Replays the requests of each Region in `forecasts`. `nodes` has one of each Region that serves.
+/// Also returns whether a request may have been left out.
 pub(super) async fn replay(
     target: &Target,
     length: Span,
     facts: &DeploymentFacts,
     nodes: BTreeMap<Region, AdminClient>,
     forecasts: &mut Forecasts,
-) -> Period {
+) -> (Period, bool) {
     let mut period = Period {
         words: match length.as_ms() {
             DAY_MS => "the last day".into(),
@@ -58,7 +59,7 @@ pub(super) async fn replay(
             .filter(|(lost, _)| facts.directory.is_data(lost)),
     );
     if forecasts.is_empty() {
-        return period;
+        return (period, false);
     }
     let deployment = patiently(read_models(facts, nodes), "Reading keys and policies.").await;
     let tested = deployment
@@ -92,7 +93,7 @@ pub(super) async fn replay(
             forecasts
                 .iter_mut()
                 .for_each(|(_, forecast)| forecast.callers = not_checked(why.clone()));
-            return period;
+            return (period, true);
         }
     };
     let (from_s, until_s) = reader.period_s();
@@ -109,8 +110,10 @@ pub(super) async fn replay(
         session_gaps.insert("there are too many kinds of session; shorten --since".into());
     }
     let sessions = Sessions::started_by(starts.iter());
+    let mut is_partial = false;
     for (lost, forecast) in forecasts {
         if !deployment.0.contains_key(lost) {
+            is_partial = true;
             forecast.callers = not_checked(format!("{lost} does not respond"));
             continue;
         }
@@ -119,6 +122,7 @@ pub(super) async fn replay(
             log.gaps.extend(session_gaps.iter().cloned());
         }
         let replayed = callers::forecast(&deployment, lost, &log.groups, &sessions);
+        is_partial |= !log.gaps.is_empty() || replayed.counts.not_judged > 0;
         let check = CallerCheck {
             gaps: log.gaps.iter().cloned().collect(),
             log_begins: log.log_begins_s.map(date),
@@ -126,7 +130,7 @@ pub(super) async fn replay(
         };
         forecast.add_callers(lost, replayed, &period.words, check);
     }
-    period
+    (period, is_partial)
 }
 
 /// Fails unless every data Region that serves has reported: any of them may be the one that works.

@@ -8,7 +8,7 @@ use kms_admin::{
     access::Access,
     admin_messages::{self as messages, RegisterView, region_promote_request::What},
 };
-use kms_os::{say, say_err, span::Span, table::escape_text};
+use kms_os::{say, say_err, span::Span, table::escape_text, verdict::Checks};
 use kms_state::Level;
 use kms_types::Region;
 use serde_json::json;
@@ -31,7 +31,7 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian region failback --to us-east-1 --kit recovery.kit
   meridian region failback --to us-east-1 --wait 10m      after a long outage
 
-Exits with 1 if a key was skipped, a Region could not be checked, or no promotion is recorded.
+It fails if a key was skipped, or no promotion is recorded.
 It can be repeated.";
 
 /// Keeps a request far below the size limit of admin messages.
@@ -140,12 +140,15 @@ pub(super) async fn run(args: &FailbackArgs) -> Result<(), Failure> {
             "no Region that was checked has recorded such a promotion",
         ));
     }
-    match (skipped.len(), failback.unchecked.len()) {
-        (0, 0) => restored,
-        (keys, regions) => Err(Failure::Description(format!(
-            "the failback is incomplete: {keys} keys were skipped, and {regions} Regions were not checked"
-        ))),
-    }
+    let why = format!(
+        "the failback is incomplete: {} keys were skipped, and {} Regions were not checked",
+        skipped.len(),
+        failback.unchecked.len()
+    );
+    let checks = Checks::default()
+        .fail_if(!skipped.is_empty(), &why)
+        .skip_if(!failback.unchecked.is_empty(), why);
+    restored.and(checks.conclude().map_err(Failure::from))
 }
 
 impl Failback {

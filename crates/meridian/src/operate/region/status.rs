@@ -2,16 +2,24 @@
 
 use clap::Args;
 use kms_admin::{
+    AdminError, OperatorError,
     access::Access,
     health::Observations,
     operator::{BackupView, DirectoryView, NodeView, PeerView},
 };
-use kms_os::{say, span::Span};
+use kms_os::{
+    say,
+    span::Span,
+    verdict::{CheckError, Checks},
+};
 use kms_types::{Availability, Region};
 use meridian_local::region_notes::{MAX_DETAILED_REGIONS, is_in_sync};
 
 use super::health::{MissingRegions, Report};
-use crate::{failure::Failure, operate::target::Target};
+use crate::{
+    failure::Failure,
+    operate::{serving::observe_when_ready, target::Target},
+};
 
 /// Flags of `region status`.
 #[derive(Debug, Args)]
@@ -29,7 +37,7 @@ pub struct StatusArgs {
 /// Runs the command.
 pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
     let access = args.access.open()?;
-    let seen = access.observe().await?;
+    let seen = observe_when_ready(&access).await.map_err(silence_is_bad)?;
     let (reports, missing) = collect(args, &access, &seen)?;
     say::answer(args.json, &reports, || {
         let is_brief = args.region.is_none()
@@ -55,7 +63,31 @@ pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
             say!("{region}\n  not checked: {why}");
         }
     });
-    Ok(())
+    let has_alarm = reports.iter().any(|it| !it.view.alarms.is_empty());
+    let has_silent_node = reports.iter().any(|it| !it.unreachable_nodes.is_empty());
+    let checks = Checks::default()
+        .fail_if(
+            has_alarm || !missing.unreachable_regions.is_empty(),
+            "there is an alarm",
+        )
+        .fail_if(has_silent_node, "a node does not respond")
+        .skip_if(
+            !missing.unchecked_regions.is_empty(),
+            "not every Region could be checked",
+        );
+    Ok(checks.conclude()?)
+}
+
+/// A silent node is an alarm, also if no other node is left to report it.
+pub(super) fn silence_is_bad(error: OperatorError) -> Failure {
+    match &error {
+        OperatorError::Silent { .. }
+        | OperatorError::Node {
+            error: AdminError::Unavailable(_),
+            ..
+        } => CheckError::Failed(kms_os::error::explain(&error)).into(),
+        _ => error.into(),
+    }
 }
 
 /// Returns the reports of the Regions that respond, and the names of the others.
@@ -274,7 +306,7 @@ fn print_peer(peer: &PeerView) {
     );
     peer.alarms
         .iter()
-        .for_each(|alarm| say!("    alarm: {alarm}"));
+        .for_each(|alarm| say!("    earlier alarm: {alarm}"));
     peer.rotations_held_up
         .iter()
         .for_each(|key| say!("    rotation of {key} waits for it"));

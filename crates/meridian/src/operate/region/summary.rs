@@ -4,6 +4,7 @@ use kms_admin::{health::RegionHealth, operator::NodeView};
 use kms_os::{
     say,
     table::{Align, Table},
+    verdict::Checks,
 };
 use kms_types::Availability;
 use meridian_local::region_notes::{self, MAX_DETAILED_REGIONS};
@@ -13,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     health::Report,
-    status::{StatusArgs, collect},
+    status::{StatusArgs, collect, silence_is_bad},
 };
 use crate::{
     failure::Failure,
@@ -23,11 +24,11 @@ use crate::{
 pub(crate) const EXAMPLES: &str = "Examples:
   meridian status                                the local cluster
   meridian status --operator deployment/operator --json
-  meridian status --if-lost us-east-1            what would fail without it; exits with 1 if anything
+  meridian status --if-lost us-east-1            what would fail without it
   meridian status --if-lost --profile admin      each Region in turn, with aliases and permissions
-Exits with 0 only if every node serves and there is no alarm. A Region with an alarm is unhealthy:
-degraded while a node still serves, and otherwise down. One that could not be checked completely is
-unknown. `meridian region status` shows more detail.
+The deployment is healthy if every node serves and there is no alarm. A Region with an alarm is
+unhealthy: degraded while a node still serves, and otherwise down. One that could not be checked
+completely is unknown. `meridian region status` shows more detail.
 
 --if-lost judges a Meridian deployment, and includes `meridian key diff`. To rehearse the loss, run
 `meridian drill region-loss`. For a service, see `meridian drill aws-outage`; for a program that
@@ -72,7 +73,7 @@ pub(crate) async fn run(SummaryArgs { args, forecast }: SummaryArgs) -> Result<(
     if forecast.if_lost.is_some() {
         return forecast::run(&forecast, &args.access, &access, args.json).await;
     }
-    let seen = observe_when_ready(&access).await?;
+    let seen = observe_when_ready(&access).await.map_err(silence_is_bad)?;
     let (reports, missing) = collect(&args, &access, &seen)?;
     let summarize = |region: &str| RegionSummary::new(seen.judge(region), seen.best_view(region));
     let mut regions: BTreeMap<&str, RegionSummary> = BTreeMap::new();
@@ -104,10 +105,16 @@ pub(crate) async fn run(SummaryArgs { args, forecast }: SummaryArgs) -> Result<(
         .unwrap_or_default();
     let answer = json!({ "health": health, "availability": availability, "regions": regions });
     say::answer(args.json, &answer, || print(&regions));
-    match health {
-        Health::Healthy => Ok(()),
-        Health::Unknown | Health::Unhealthy => Err(Failure::NotHealthy(health.name())),
-    }
+    let why = format!(
+        "the deployment's status is `{}`; `meridian region status` shows more detail",
+        health.name()
+    );
+    // Its alarm comes only when the leader has missed it too, some seconds later.
+    let has_silent_node = reports.iter().any(|it| !it.unreachable_nodes.is_empty());
+    let checks = Checks::default()
+        .fail_if(health == Health::Unhealthy || has_silent_node, &why)
+        .skip_if(health == Health::Unknown, why);
+    Ok(checks.conclude()?)
 }
 
 impl Health {

@@ -3,7 +3,7 @@
 use kms_admin::{AdminError, admin_messages as pb};
 use kms_audit::{FeedQuery, Filter, Question, Term, TermKind};
 use kms_engine::group::Group;
-use kms_state::{Alias, State};
+use kms_state::{Alias, Lifecycle, State};
 use kms_types::{KeyId, KeyRef};
 use std::sync::Arc;
 
@@ -33,6 +33,11 @@ pub(super) async fn search(
             last_used_ms: state.last_usage(&key).map(|last| last.at.as_millis()),
             aliases: state.aliases_of_key(key).map(ToString::to_string).collect(),
             grants: u64::try_from(state.grant_count(&key)).unwrap_or(u64::MAX),
+            details: state.key(&key).map(|key| pb::KeyDetails {
+                created_ms: key.created_at.as_millis(),
+                is_disabled: key.lifecycle != Lifecycle::Enabled,
+                has_public_key: key.spec.is_asymmetric(),
+            }),
             ..reply
         };
     }

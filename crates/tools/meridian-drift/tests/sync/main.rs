@@ -249,7 +249,7 @@ fn a_sync_fails_if_it_cannot_copy_a_policy_safely() {
     let mut elsewhere = conditional("StringNotEquals", "aws:RequestedRegion", json!(REGIONS[0]));
     elsewhere["Effect"] = "Deny".into();
     let deliberate = SyncPlan::new(compare(&pair(&[&home], &[&home]), 0), DEFAULT);
-    assert!(!deliberate.leaves_policy());
+    assert!(deliberate.leaves_policy());
     assert_eq!(
         json!(deliberate)["skipped"][0]["reason"],
         "the policy itself treats the Regions differently"
