@@ -10,7 +10,9 @@ pub(crate) use restrictions::RestrictionArgs;
 use kms_admin::confirm::{ConfirmArgs, Cost};
 use kms_os::{say, system::now, table::escape_text, verdict::Checks};
 use kms_recovery::{
-    RecoveryError, directories, disk,
+    RecoveryError,
+    audit_import::AuditImport,
+    directories, disk,
     journal::{Journal, OutputDir},
     kit::Kit,
     plan::Plan,
@@ -19,17 +21,27 @@ use kms_recovery::{
     verify::{self, Verification},
     write,
 };
+use kms_types::Region;
 use serde_json::{Value, json};
 use std::{
+    collections::BTreeMap,
     path::Path,
     time::{Duration, Instant},
 };
 
-use crate::{failure::Failure, migrate, server};
+use crate::{failure::Failure, migrate, operate::audit::print_import, server};
 
 /// Marks an output directory whose nodes have run, and so must not be installed again.
 const VERIFIED: &str = "verified";
 const RECHECK_LIMIT: Duration = Duration::from_secs(15);
+
+/// What is known once the recovered nodes run.
+#[derive(Clone, Copy)]
+struct Checked<'a> {
+    decrypted: usize,
+    serves_clients: bool,
+    imports: &'a BTreeMap<Region, AuditImport>,
+}
 
 pub(crate) async fn run(args: RecoverArgs) -> Result<(), Failure> {
     let mut kit = args.kit.open()?;
@@ -141,6 +153,8 @@ async fn check(
         return Err(RecoveryError::NotVerified(problems).into());
     }
     kms_os::file::replace_private(&dir.join(VERIFIED), &[])?;
+    kms_os::say_err!("The nodes have their keys. Importing the audit records.");
+    let imports = journal.import_audit(kit).await?;
     let of_backups = verify::backup_warnings(kit, journal).await?;
     let of_clocks = verify::clock_warnings(kit, journal).await?;
     let bundle = dir.join("operator/api-ca.pem");
@@ -162,10 +176,11 @@ async fn check(
         args,
         &journal.plan,
         "verified",
-        Some((
-            journal.ciphertext_count(),
-            unchecked.is_empty() && of_bundle.is_none(),
-        )),
+        Some(Checked {
+            decrypted: journal.ciphertext_count(),
+            serves_clients: unchecked.is_empty() && of_bundle.is_none(),
+            imports: &imports,
+        }),
         &warnings,
     );
     if !args.json {
@@ -173,11 +188,18 @@ async fn check(
             "{}",
             match unchecked.is_empty() {
                 true if of_bundle.is_some() => "Recovered, but clients need a new CA bundle.",
+                true if journal.needs_certificates() => {
+                    "Recovered. Data nodes with `client_ca` demand a certificate, and any others \
+                     have served a signed request."
+                }
                 true => "Recovered. Each data node has served a signed request to its API.",
                 false => "The nodes have their keys, but clients may NOT be able to use them.",
             }
         );
         say!("{}", verify::summary(journal));
+        for (region, import) in &imports {
+            print_import(region.as_str(), import);
+        }
         say!(
             "Use `{}` as your operator directory.",
             dir.join("operator").display()
@@ -215,6 +237,10 @@ async fn check(
             "not every Region's time and backup could be checked; repeat this command",
         )
         .skip_if(
+            imports.values().any(|it| !it.unchecked.is_empty()),
+            "the import of audit records is unfinished; repeat this command",
+        )
+        .skip_if(
             lacks_bundle,
             "clients need the new CA bundle; then repeat this command with it in AWS_CA_BUNDLE",
         );
@@ -225,16 +251,16 @@ fn answer(
     args: &RecoverArgs,
     plan: &Value,
     status: &str,
-    checked: Option<(usize, bool)>,
+    checked: Option<Checked>,
     warnings: &[String],
 ) {
-    let (decrypted, serves_clients) = checked.unzip();
     let answer = json!({
         "status": status,
         "plan": plan,
         "output": args.output,
-        "decrypted": decrypted,
-        "serves_clients": serves_clients,
+        "decrypted": checked.map(|it| it.decrypted),
+        "serves_clients": checked.map(|it| it.serves_clients),
+        "audit": checked.map(|it| it.imports),
         "warnings": warnings,
     });
     say::answer(args.json, &answer, || {});

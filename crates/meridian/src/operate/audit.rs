@@ -1,11 +1,12 @@
 //! `meridian audit`: who used which key, what was refused, and the newest records, from the audit
-//! logs of all nodes. Asks; changes nothing.
+//! logs of all nodes.
 //!
 //! Each node has the records of the calls that it answered, so that an answer says whose it lacks.
 
 mod clocks;
 mod escape;
 mod follow;
+mod import;
 mod logs;
 mod lost_log;
 mod prove;
@@ -18,6 +19,7 @@ mod watch;
 
 pub(super) use clocks::seconds;
 pub(super) use escape::answer;
+pub(crate) use import::print_import;
 pub(super) use kms_os::table::escape_text;
 pub(super) use requests::{RequestReader, Selection};
 pub(super) use table::{ago, describe_gap};
@@ -89,6 +91,10 @@ pub enum AuditCommand {
     #[command(after_help = "Examples:
   meridian audit keys > keys")]
     Keys(KeysArgs),
+    /// Give a restored Region the audit records in its backups.
+    #[command(after_help = "Examples:
+  meridian audit import /backups --kit recovery-kit      after `meridian restore`")]
+    Import(import::ImportArgs),
 }
 
 /// Flags of `audit keys`.
@@ -185,6 +191,7 @@ pub async fn run(command: &AuditCommand) -> Result<(), Failure> {
         AuditCommand::Prove(args) => prove::prove(args),
         AuditCommand::Check(args) => prove::check(args),
         AuditCommand::Keys(args) => keys(args).await,
+        AuditCommand::Import(args) => import::run(args).await,
         AuditCommand::Watch(args) => watch::run(args).await,
         AuditCommand::Tail(args) => events(&args.events, Vec::new(), args.follow).await,
     }
