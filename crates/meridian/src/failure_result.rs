@@ -295,6 +295,10 @@ fn recovery(error: &RecoveryError) -> ErrorClass {
         | E::DiskUnreadable(..)
         | E::PeerUnreadable(..) => Unavailable,
         E::Description(_)
+        | E::LessStrict(_)
+        | E::TokenNotConfigured(_)
+        | E::AlreadySealed(_)
+        | E::NamesWithoutAuthority
         | E::KitReplaced
         | E::AuthorityReplaced(_)
         | E::AuthorityUnlisted(_)
