@@ -65,4 +65,5 @@ pub use kind::PolicyKind;
 pub use narrowing::only_takes_away;
 pub use policy::{Effect, Policy};
 pub use principal::{NamedPrincipal, PrincipalPattern};
+pub use shared_oidc::TenantCheck;
 pub use steps::{MOST_STEPS, Steps};

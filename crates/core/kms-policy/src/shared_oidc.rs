@@ -39,10 +39,27 @@ const TENANT_IN_AUDIENCE: &[&str] = &[
     "sandboxes.cloud",
 ];
 
+/// What precedes the customer's name in the subjects of GitHub, GitLab, HCP Terraform and Buildkite.
+const SUBJECT_LABELS: &[&str] = &["repo:", "project_path:", "organization:"];
+
+/// How much a condition must say about the customer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TenantCheck {
+    /// Any fixed text. IAM accepts even `repo:*`.
+    AsIam,
+    /// A name.
+    Strict,
+}
+
 impl Policy {
     /// If this trust policy admits every customer of the provider that `account` has registered at
     /// `url`, returns the condition keys of which it must test one.
-    pub fn missing_tenant_keys(&self, account: AccountId, url: &str) -> Option<Vec<String>> {
+    pub fn missing_tenant_keys(
+        &self,
+        account: AccountId,
+        url: &str,
+        check: TenantCheck,
+    ) -> Option<Vec<String>> {
         let keys = tenant_keys(url)?;
         let subject = Subject {
             caller: &Principal::WebIdentity(WebIdentity {
@@ -61,7 +78,10 @@ impl Policy {
             statement.effect == Effect::Allow
                 && statement.covers_action(&subject)
                 && statement.covers_principal(&subject).any()
-                && !statement.conditions.iter().any(|it| restricts(it, &keys))
+                && !statement
+                    .conditions
+                    .iter()
+                    .any(|it| restricts(it, &keys, check))
         };
         self.statements.iter().any(is_open).then_some(keys)
     }
@@ -79,8 +99,12 @@ fn tenant_keys(url: &str) -> Option<Vec<String>> {
 }
 
 /// One value is enough for a condition to hold, so each must have some fixed text.
-fn restricts(condition: &Condition, keys: &[String]) -> bool {
-    let has_text = |it: &Operand| matches!(it, Operand::Template(it) if it.has_literal_text());
+fn restricts(condition: &Condition, keys: &[String], check: TenantCheck) -> bool {
+    let has_text = |it: &Operand| match (it, check) {
+        (Operand::Template(it), TenantCheck::AsIam) => it.has_literal_text(),
+        (Operand::Template(it), TenantCheck::Strict) => it.has_name_after(SUBJECT_LABELS),
+        _ => false,
+    };
     keys.iter()
         .any(|key| key.eq_ignore_ascii_case(&condition.key))
         && condition.operator.sense == Sense::Positive
@@ -98,8 +122,12 @@ mod tests {
 
     const ACCOUNT: &str = "111122223333";
 
-    /// `@` stands for the provider's URL.
     fn is_open(url: &str, statements: &[(&str, &str)]) -> bool {
+        fails(TenantCheck::AsIam, url, statements)
+    }
+
+    /// `@` stands for the provider's URL.
+    fn fails(check: TenantCheck, url: &str, statements: &[(&str, &str)]) -> bool {
         let statement = |(effect, condition): &(&str, &str)| {
             format!(
                 r#"{{"Effect":"{effect}","Action":"sts:AssumeRoleWith*","Condition":{{{condition}}},
@@ -109,7 +137,7 @@ mod tests {
         let statements = Vec::from_iter(statements.iter().map(statement)).join(",");
         let document = format!(r#"{{"Version":"2012-10-17","Statement":[{statements}]}}"#);
         let policy = Policy::parse(PolicyKind::Trust, &document.replace('@', url)).unwrap();
-        let missing = policy.missing_tenant_keys(ACCOUNT.parse().unwrap(), url);
+        let missing = policy.missing_tenant_keys(ACCOUNT.parse().unwrap(), url, check);
         missing.is_some()
     }
 
@@ -134,6 +162,18 @@ mod tests {
         }
         let workflow = r#""StringEquals":{"@:job_workflow_ref":"octo/app/ci.yml"}"#;
         assert!(!is_open(GITHUB, &[("Allow", workflow)]));
+    }
+
+    #[test]
+    fn a_wildcard_for_the_customer_passes_as_in_iam_but_fails_the_strict_check() {
+        let open = ["repo:*", "re*", "*:*", "repo:*/app:*", "project_path:*"];
+        for subject in open.into_iter().chain(["repo:octo/*", "*:octo/app:*"]) {
+            let condition = format!(r#""StringLike":{{"@:sub":"{subject}"}}"#);
+            let statements = [("Allow", &*condition)];
+            assert!(!is_open(GITHUB, &statements));
+            let is_found = fails(TenantCheck::Strict, GITHUB, &statements);
+            assert_eq!(is_found, open.contains(&subject), "{subject}");
+        }
     }
 
     #[test]

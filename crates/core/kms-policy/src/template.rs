@@ -87,6 +87,18 @@ impl Template {
         self.0.iter().any(|part| matches!(part, Part::Literal(_)))
     }
 
+    /// Returns `true` if it has a name, and no wildcard follows a start of one of `labels`.
+    pub(crate) fn has_name_after(&self, labels: &[&str]) -> bool {
+        let is_name =
+            |part: &Part| matches!(part, Part::Literal(it) if it.contains(char::is_alphanumeric));
+        match &*self.0 {
+            [Part::Literal(start), Part::Many | Part::One, ..] => {
+                labels.iter().all(|label| !label.starts_with(&**start))
+            }
+            parts => parts.iter().any(is_name),
+        }
+    }
+
     /// True when the pattern matches the whole of `text`; never when a variable has no single
     /// value.
     pub(crate) fn matches(&self, text: &str, context: &dyn ContextSource, steps: &Steps) -> bool {

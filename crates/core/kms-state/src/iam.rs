@@ -33,5 +33,6 @@ pub use record::{
     Role, User,
 };
 pub use retired_secrets::SecretFingerprint;
+pub(crate) use revocation::SinceFork;
 pub use revocation::{AWS_DENY_ALL, LostChange};
 pub use table::{Identity, Stored};

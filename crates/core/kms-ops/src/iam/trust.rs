@@ -1,6 +1,6 @@
 //! Trust policies: stored with the unique ids of the users and roles that they name (section 9.4).
 
-use kms_policy::{Context, Guarded, NoGrants, Policy, PolicyKind, Target};
+use kms_policy::{Context, Guarded, NoGrants, Policy, PolicyKind, Target, TenantCheck};
 use kms_state::{IdentityKey, IdentityRecord, State, TrustPolicy, iam::Role};
 use kms_types::AccountId;
 
@@ -20,7 +20,7 @@ pub(super) fn checked(context: &IamContext<'_>, document: &str) -> Result<TrustP
         })?;
     // AWS keeps the roles that are older than this rule, and a twin copies them.
     if !context.is_twin
-        && let Some(text) = open_trust(context.view, context.account(), &policy)
+        && let Some(text) = open_trust(context.view, context.account(), &policy, TenantCheck::AsIam)
     {
         return Err(IamError::MalformedPolicyDocument(text));
     }
@@ -32,20 +32,26 @@ pub fn roles_open_to_any_tenant(view: &State) -> impl Iterator<Item = &Role> {
     let records = view.identity().all();
     records.filter_map(|stored| match &stored.record {
         IdentityRecord::Role(role) => {
-            open_trust(view, role.account, role.trust_policy.compiled()?).map(|_| role)
+            let policy = role.trust_policy.compiled()?;
+            open_trust(view, role.account, policy, TenantCheck::Strict).map(|_| role)
         }
         _ => None,
     })
 }
 
 /// Returns IAM's message if `policy` admits every customer of a provider of the account.
-fn open_trust(view: &State, account: AccountId, policy: &Policy) -> Option<String> {
+fn open_trust(
+    view: &State,
+    account: AccountId,
+    policy: &Policy,
+    check: TenantCheck,
+) -> Option<String> {
     let first = IdentityKey::OidcProvider(account, String::new());
     view.identity().from(&first).find_map(|record| {
         let IdentityRecord::OidcProvider(provider) = record else {
             return None;
         };
-        let keys = policy.missing_tenant_keys(account, &provider.url)?;
+        let keys = policy.missing_tenant_keys(account, &provider.url, check)?;
         Some(format!(
             "Trust policy with trusted principal {} must evaluate, using StringEquals, StringLike \
              or StringEqualsIgnoreCase, {} which is not scoped to all.",

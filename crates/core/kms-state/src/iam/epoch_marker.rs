@@ -4,7 +4,7 @@
 //! They are stored as groups of the system account, because Regions of earlier releases must be
 //! able to follow the home.
 
-use kms_types::{AccountId, Epoch, Region, Timestamp};
+use kms_types::{AccountId, Epoch, Timestamp};
 
 use super::{Group, Identity, IdentityKey, IdentityRecord, Stored};
 
@@ -31,11 +31,15 @@ impl IdentityRecord {
         })
     }
 
-    /// Returns the home that began its epoch with this record, if it is a marker.
-    pub(crate) fn marked_home(&self) -> Option<Region> {
+    /// Returns the epoch that began with this record, if it is a marker.
+    pub(crate) fn marked_epoch(&self) -> Option<Epoch> {
         match self {
             Self::Group(group) if group.account == AccountId::SYSTEM => {
-                group.name.splitn(3, '-').nth(2)?.parse().ok()
+                let (counter, region) = group.name.strip_prefix("epoch-")?.split_once('-')?;
+                Some(Epoch {
+                    counter: counter.parse().ok()?,
+                    region: region.parse().ok()?,
+                })
             }
             _ => None,
         }
@@ -56,6 +60,15 @@ impl IdentityRecord {
 }
 
 impl Identity {
+    /// Returns the sequence number at which the first epoch after `epoch` began.
+    pub(crate) fn end_of_epoch(&self, epoch: &Epoch) -> Option<u64> {
+        let markers = self.from(&IdentityKey::Group(AccountId::SYSTEM, String::new()));
+        let later = markers.filter(|it| it.marked_epoch().as_ref() > Some(epoch));
+        later
+            .filter_map(|it| Some(self.stored(&it.key())?.changed))
+            .min()
+    }
+
     /// Returns the marker of the first epoch that this history has, and `other` lacks.
     pub(crate) fn first_epoch_missing_in(&self, other: &Self) -> Option<&Stored> {
         let markers = self.from(&IdentityKey::Group(AccountId::SYSTEM, String::new()));

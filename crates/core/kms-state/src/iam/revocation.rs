@@ -20,6 +20,8 @@ use crate::{TrustPolicy, decode};
 pub const AWS_DENY_ALL: &str = "arn:aws:iam::aws:policy/AWSDenyAll";
 const AWS_POLICIES: &str = "arn:aws:iam::aws:policy/";
 const MAX_POLICY_VERSIONS: usize = 5;
+/// IAM's largest quota for the inline policies of one owner, which does not count white space.
+const MAX_INLINE_CHARACTERS: usize = 10_240;
 
 /// What a former home did to one part of a record, after its history and the present one forked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +36,17 @@ pub struct LostChange {
     pub(crate) value: Option<Vec<u8>>,
 }
 
+/// What the present home knows of its own history since a fork.
+pub(crate) struct SinceFork<'a> {
+    pub(crate) fork: u64,
+    /// The parts that are known to have been set.
+    pub(crate) parts: BTreeSet<&'a IdentityPart>,
+    /// Whether there are no others.
+    pub(crate) is_complete: bool,
+    /// The records before this page of repeats.
+    pub(crate) records: &'a Identity,
+}
+
 impl IdentityPart {
     /// Deletions are repeated first, while no other repeat has touched their records.
     pub(crate) fn repeat_order(&self) -> (bool, &Self) {
@@ -42,31 +55,36 @@ impl IdentityPart {
 }
 
 impl LostChange {
-    /// Returns the change that repeats this in `home`. `later` has the parts that are known to have
-    /// been set there since the fork, and `is_complete` says that there are no others.
+    /// Returns the change that repeats this in `home`.
     pub(crate) fn repeat(
         &self,
         home: &Identity,
-        (later, is_complete): (&BTreeSet<&IdentityPart>, bool),
+        since: &SinceFork,
         now: Timestamp,
     ) -> Option<IdentityChange> {
         let key = self.part.record_in(home)?;
         let stored = home.stored(&key)?;
-        if self.part.digest_in(home) != self.replaced || later.contains(&self.part) {
-            return None;
-        }
+        let is_untouched = since.records.stored(&key)?.changed < since.fork;
+        let later = since.parts.iter();
+        let later = Vec::from_iter(later.filter(|it| it.subject == self.part.subject));
+        require(self.part.digest_in(home) == self.replaced)?;
+        require(
+            later
+                .iter()
+                .all(|it| **it != &self.part && !it.is_existence()),
+        )?;
+        // A part may have been removed and put back unseen. An access key has its own test.
+        require(is_untouched || since.is_complete || matches!(key, IdentityKey::AccessKey(_)))?;
         let mut draft = Draft {
             home,
-            fork: self.fork,
+            fork: since.fork,
             puts: BTreeMap::new(),
             deletes: Vec::new(),
         };
         let mut record = stored.record.clone();
         match (&self.part.name, &self.value) {
             (_, None) if self.part.is_existence() => {
-                let is_unchanged = stored.changed < self.fork
-                    || is_complete && later.iter().all(|it| it.subject != self.part.subject);
-                draft.delete(&record, is_unchanged)?;
+                draft.delete(&record, later.is_empty())?;
             }
             (PartName::Membership { group_id, .. }, value) => {
                 let (IdentityRecord::User(user), IdentityRecord::Group(group)) =
@@ -255,7 +273,8 @@ impl Draft<'_> {
                 Some(new) => inline.insert(name.to_owned(), new),
                 None => inline.remove(name),
             };
-            Some(())
+            let characters = inline.values().flat_map(|it| it.text().chars());
+            require(characters.filter(|it| !it.is_whitespace()).count() <= MAX_INLINE_CHARACTERS)
         } else if let Some(arn) = named(name, ATTACHED_POLICY) {
             let attaches = value.is_some();
             require(attachment_takes_away(self.home, arn, attaches))?;

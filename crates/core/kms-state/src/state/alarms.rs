@@ -7,6 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{State, table::Table};
 use crate::Level;
 
+/// A hostile Region can cause events at will, so repeats within this time are not logged.
+const REPEAT_MS: u64 = 60_000;
+
 pub(super) type Alarms = Table<b'a', (), BTreeMap<AlarmKind, StoredAlarm>>;
 
 /// An event that needs an operator's decision, and that no later look at the state would reveal.
@@ -35,6 +38,8 @@ pub struct StoredAlarm {
     pub kind: AlarmKind,
     /// The time of the first event.
     pub since: Timestamp,
+    /// The time of the last one, to the minute.
+    pub last_at: Timestamp,
     /// The first keys or Regions concerned.
     pub subjects: BTreeSet<String>,
     /// Whether there are further ones.
@@ -54,8 +59,11 @@ impl State {
 
     /// Returns `true` if raising this alarm would change nothing.
     pub fn has_alarm(&self, kind: AlarmKind, subject: &str) -> bool {
-        self.stored_alarms()
-            .any(|it| it.kind == kind && (it.has_more || it.subjects.contains(subject)))
+        self.stored_alarms().any(|it| {
+            it.kind == kind
+                && (it.has_more || it.subjects.contains(subject))
+                && self.calendar_time().millis_since(it.last_at) < REPEAT_MS
+        })
     }
 
     pub(crate) fn raise_alarm(&mut self, kind: AlarmKind, subject: &str) {
@@ -66,13 +74,15 @@ impl State {
         let alarm = alarms.entry(kind).or_insert(StoredAlarm {
             kind,
             since: self.calendar_time(),
+            last_at: self.calendar_time(),
             subjects: BTreeSet::new(),
             has_more: false,
         });
-        alarm.has_more = alarm.subjects.len() >= StoredAlarm::MAX_SUBJECTS;
-        if !alarm.has_more {
+        alarm.last_at = self.calendar_time();
+        if alarm.subjects.len() < StoredAlarm::MAX_SUBJECTS {
             alarm.subjects.insert(subject.to_owned());
         }
+        alarm.has_more |= !alarm.subjects.contains(subject);
         self.tables.alarms.put((), alarms);
     }
 

@@ -3,7 +3,7 @@
 //! Sessions go by the calendar. When it goes back, those that had expired must stay so, but new
 //! ones with the same dates must work. Only the order of events tells them apart.
 
-use kms_types::{Region, Timestamp};
+use kms_types::{Region, Timestamp, limits::SIGNATURE_WINDOW_MS};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -70,7 +70,11 @@ impl State {
         let mut setbacks = self.tables.clock_setbacks.iter();
         session.expires_at <= self.session_time()
             || setbacks.any(|(number, setback)| {
-                session.expires_at <= setback.peak && self.predates(session, *number, setback)
+                // One that the wrong clocks have dated would otherwise come alive at that date.
+                let is_postdated =
+                    session.issued_at.millis_since(setback.corrected) > SIGNATURE_WINDOW_MS;
+                (session.expires_at <= setback.peak || is_postdated)
+                    && self.predates(session, *number, setback)
             })
     }
 

@@ -5,13 +5,14 @@
 //! be a thief's.
 
 use kms_crypto::VerifyingKey;
-use kms_types::{Region, limits};
-use std::collections::{BTreeMap, BTreeSet};
+use kms_types::{Epoch, Region, limits};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 use super::{State, table::Table};
 use crate::{
     ControlRecord, Identity, IdentityRecord, Level, Refusal,
-    iam::{IdentityPart, LostChange},
+    iam::{IdentityPart, LostChange, SinceFork},
 };
 
 /// For each retained change that this Region made as the home, the digests of what it replaced.
@@ -21,9 +22,16 @@ pub(super) type ReplacedValues =
 /// This Region's own lost changes that no home has considered yet, in the order of their repeat.
 pub(super) type LostRevocations = Table<b'h', u64, (VerifyingKey, LostChange)>;
 
-/// The Regions that have been the home, and whose lost changes this one has not considered since.
-/// No other Region can have anything revoked.
-pub(super) type FormerHomes = Table<b'j', Region, VerifyingKey>;
+/// The Regions that have been the home. No other Region can have anything revoked.
+pub(super) type FormerHomes = Table<b'j', Region, FormerHome>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FormerHome {
+    /// Its last epoch as the home.
+    epoch: Epoch,
+    /// Its signing key, until its lost changes have been considered.
+    key: Option<VerifyingKey>,
+}
 
 impl State {
     /// Returns this Region's own lost changes that follow the part `after`, and are still lost.
@@ -42,8 +50,11 @@ impl State {
     /// Returns the Regions whose lost changes this one, as the home, has yet to consider.
     pub fn former_homes(&self) -> impl Iterator<Item = &Region> {
         let rows = self.tables.former_homes.iter();
-        let peers = rows.filter(|(region, key)| {
-            self.voter_key(region) == Some(**key) && !self.is_isolated_from(region)
+        let peers = rows.filter(|(region, home)| {
+            home.key.is_some()
+                && self.voter_key(region) == home.key
+                && !self.is_isolated_from(region)
+                && self.evicted_from_identity().all(|it| it.0 != *region)
         });
         let has_own = !self.tables.lost_revocations.is_empty();
         let own = self.region().filter(|_| has_own);
@@ -63,14 +74,22 @@ impl State {
         if self.former_homes().all(|region| region != from) {
             return Err(Refusal::IdentityGap);
         }
-        let noted = self.tables.changed_parts.clone();
-        let mut later_by_fork = BTreeMap::new();
+        let (before, noted) = (self.identity().clone(), self.tables.changed_parts.clone());
+        // The sender names the fork, and must not reach what was created after its epoch.
+        let latest_fork = match self.tables.former_homes.get(from) {
+            Some(home) => before.end_of_epoch(&home.epoch).unwrap_or_default(),
+            None => u64::MAX,
+        };
+        let mut since_by_fork = BTreeMap::new();
         for lost in changes {
-            let later = later_by_fork.entry(lost.fork).or_insert_with(|| {
-                BTreeSet::from_iter(noted.range(lost.fork..).flat_map(|(_, parts)| parts))
+            let fork = lost.fork.min(latest_fork);
+            let since = since_by_fork.entry(fork).or_insert_with(|| SinceFork {
+                fork,
+                parts: noted.range(fork..).flat_map(|(_, parts)| parts).collect(),
+                is_complete: noted.contains_key(&fork),
+                records: &before,
             });
-            let later = (&*later, noted.contains_key(&lost.fork));
-            if let Some(change) = lost.repeat(self.identity(), later, self.calendar_time()) {
+            if let Some(change) = lost.repeat(self.identity(), since, self.calendar_time()) {
                 self.change_identity(&change, &epoch)?;
             }
         }
@@ -81,16 +100,17 @@ impl State {
         if self.region() == Some(from) {
             self.tables.lost_revocations = LostRevocations::default();
         }
-        self.tables.former_homes.remove(from);
+        if let Some(FormerHome { epoch, .. }) = self.tables.former_homes.get(from).cloned() {
+            // The row stays, so that an old record of that epoch cannot open it again.
+            let finished = FormerHome { epoch, key: None };
+            self.tables.former_homes.put(from.clone(), finished);
+        }
     }
 
-    /// Called before `record` becomes the committed one.
-    pub(crate) fn note_change_of_home(&mut self, record: &ControlRecord) {
-        let old = self.committed(&record.key).map(|it| &it.primary);
-        if let Some(old) = old.filter(|old| **old != record.primary).cloned()
-            && self.identity_key_id() == Some(record.key)
-        {
-            self.note_former_home(old);
+    /// Called for the older of two committed records, or the loser of two unsafe promotions.
+    pub(crate) fn note_change_of_home(&mut self, loser: &ControlRecord, winner: &ControlRecord) {
+        if loser.primary != winner.primary && self.identity_key_id() == Some(loser.key) {
+            self.note_former_home(loser.primary.clone(), loser.version.epoch.clone());
         }
     }
 
@@ -101,10 +121,10 @@ impl State {
         records: impl IntoIterator<Item = &'a IdentityRecord>,
     ) {
         for record in records {
-            if let Some(home) = record.marked_home()
+            if let Some(epoch) = record.marked_epoch()
                 && before.stored(&record.key()).is_none()
             {
-                self.note_former_home(home);
+                self.note_former_home(epoch.region.clone(), epoch);
             }
         }
     }
@@ -168,12 +188,15 @@ impl State {
         }
     }
 
-    fn note_former_home(&mut self, region: Region) {
+    fn note_former_home(&mut self, region: Region, epoch: Epoch) {
+        let known = self.tables.former_homes.get(&region);
         if self.level() >= Level::REPEATED_REVOCATIONS
             && self.region() != Some(&region)
-            && let Some(key) = self.voter_key(&region)
+            && known.is_none_or(|known| known.epoch < epoch)
         {
-            self.tables.former_homes.put(region, key);
+            let key = self.voter_key(&region);
+            let home = FormerHome { epoch, key };
+            self.tables.former_homes.put(region, home);
         }
     }
 

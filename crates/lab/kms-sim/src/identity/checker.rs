@@ -23,6 +23,8 @@ pub(super) struct Checker {
     pub(super) coverage: BTreeMap<IdentityCoverage, u64>,
     /// Every change that was sent, with the access key that it deletes.
     sent: BTreeMap<u64, Option<u64>>,
+    /// The access keys that a change has deleted in some Region.
+    deleted: BTreeSet<u64>,
     /// The changes that were acknowledged as safe, with the epoch of their home.
     safe: BTreeMap<u64, Epoch>,
     /// The newest records of each Region, with their log index.
@@ -96,6 +98,8 @@ impl Checker {
         records: Records,
     ) -> Result<(), Violation> {
         if self.records_of(region) != Some(&records) {
+            let revoked = records.changes.iter().filter_map(|it| *self.sent.get(it)?);
+            self.deleted.extend(revoked);
             self.check_records(region, &records)?;
             if let Some(epoch) = &records.home_epoch {
                 self.check_home(region, epoch, &records.changes)?;
@@ -115,7 +119,7 @@ impl Checker {
             revoked.map(|key| expected.remove(&key));
         }
         // A later home repeats a deletion without the rest of its change (rule 22).
-        let was_deleted = |key: &u64| self.sent.values().any(|it| it.as_ref() == Some(key));
+        let was_deleted = |key: &u64| self.deleted.contains(key);
         let mut wrong = records.access_keys.symmetric_difference(&expected);
         if let Some(key) = wrong.find(|key| !(expected.contains(key) && was_deleted(key))) {
             let text = format!("access key {key} in {name} contradicts the changes that it has");

@@ -35,10 +35,15 @@ pub(super) async fn run(args: &ImportArgs) -> Result<(), Failure> {
     let source = |location| AuditSource::new(location, &BucketOptions::default());
     let sources = args.backups.iter().map(source).collect();
     let import = audit_import::run(&kit, access.operator(), &sources, &nodes).await;
-    say::answer(args.json, &json!(import), || print_import(&status.region, &import));
+    say::answer(args.json, &json!(import), || {
+        print_import(&status.region, &import)
+    });
     let checks = Checks::default()
         .fail_if(!import.missing.is_empty(), "some audit records are lost")
-        .skip_if(!import.unchecked.is_empty(), "the import is unfinished; repeat this command")
+        .skip_if(
+            !import.unchecked.is_empty(),
+            "the import is unfinished; repeat this command",
+        )
         .fail_if(
             import.logs.is_empty() && import.unchecked.is_empty(),
             "these backups have no audit records of an earlier incarnation of the Region",
@@ -47,7 +52,10 @@ pub(super) async fn run(args: &ImportArgs) -> Result<(), Failure> {
 }
 
 pub(crate) fn print_import(region: &str, import: &AuditImport) {
-    say!("{region} has imported {} audit logs of lost nodes.", import.logs.len());
+    say!(
+        "{region} has imported {} audit logs of lost nodes.",
+        import.logs.len()
+    );
     for lost in &import.missing {
         say!("  Lost: {}", escape_text(lost));
     }

@@ -1,7 +1,7 @@
 //! Words the alarms that the Region stores, and ends them on an operator's request.
 
-use kms_admin::admin_messages as pb;
-use kms_state::{AlarmKind, Command, State, StoredAlarm};
+use kms_admin::{AdminError, admin_messages as pb};
+use kms_state::{AlarmKind, Command, Level, State, StoredAlarm};
 
 use super::{Admin, Reply, done};
 
@@ -9,6 +9,10 @@ impl Admin {
     pub(super) async fn acknowledge(&self) -> Reply<pb::ChangeReply> {
         let state = self.linearizable_state().await?;
         let seen = Vec::from_iter(state.stored_alarms().cloned());
+        if state.level() < Level::STORED_ALARMS {
+            let text = "below feature level 9, alarms end with `meridian node transfer-leader`";
+            return Err(AdminError::Refused(text.to_owned()));
+        }
         if seen.is_empty() {
             return done("this Region has no alarm that waits for an acknowledgement".to_owned());
         }
@@ -46,5 +50,7 @@ fn describe(alarm: &StoredAlarm) -> String {
     };
     let subjects = Vec::from_iter(alarm.subjects.iter().cloned()).join(", ");
     let more = if alarm.has_more { " and more" } else { "" };
-    format!("{}: {event} ({subjects}{more})", alarm.since.to_rfc3339())
+    let mut times = vec![alarm.since.to_rfc3339(), alarm.last_at.to_rfc3339()];
+    times.dedup();
+    format!("{}: {event} ({subjects}{more})", times.join(" to "))
 }

@@ -108,3 +108,16 @@ fn clocks_that_are_set_back_by_mistake_revive_no_session() {
         }
     }
 }
+
+#[test]
+fn a_session_that_wrong_clocks_have_dated_does_not_come_alive_at_that_date() {
+    let mut both = TwoRegions::new();
+    both.set_clocks([50, 50]);
+    let postdated = both.issue();
+    both.pass(12_000);
+    both.set_clocks([0, 0]);
+    both.pass(55 * MINUTE_MS);
+    for at in [0, 1] {
+        assert_eq!(both.judge(at, &postdated), EXPIRED);
+    }
+}

@@ -226,3 +226,40 @@ fn only_a_former_home_that_is_not_isolated_is_heard_and_only_once() {
         assert_eq!(records(&home), before);
     }
 }
+
+#[test]
+fn a_former_home_cannot_reach_what_was_created_after_its_epoch() {
+    let mut home = promoted(&before_the_fork());
+    run(
+        &mut home,
+        "CreateUser UserName=eve; CreateAccessKey UserName=eve; CreateRole RoleName=new AssumeRolePolicyDocument=@own-trusted",
+    );
+    // It has followed the home, and claims that the histories fork only now.
+    let claimed = home.copy();
+    let mut later = claimed.copy();
+    run(&mut later, TAG);
+    let lost =
+        "DeleteRole RoleName=new; PutUserPolicy UserName=eve PolicyName=x PolicyDocument=@deny";
+    let (_, command) = repeat(&claimed, lost, &later);
+    assert!(matches!(&command, Command::RepeatRevocations { changes, .. } if changes.len() >= 2));
+    assert_eq!(home.run(command), Outcome::Applied);
+    assert_eq!(records(&home), records(&claimed));
+}
+
+#[test]
+fn the_loser_of_two_promotions_is_asked_once_for_each_epoch() {
+    let mut home = promoted(&before_the_fork());
+    let mut loser = ControlRecord::clone(home.state.identity_record().unwrap());
+    loser.primary = region(FORMER);
+    loser.version.epoch.region = region(FORMER);
+    for (counter, asked) in [(5, 0), (6, 1), (6, 0)] {
+        home.run(Command::FinishRevocations {
+            from: region(FORMER),
+        });
+        loser.version.epoch.counter = counter;
+        let records = vec![loser.clone()];
+        home.run(Command::CommitRecords { records });
+        assert!(home.state.is_identity_home());
+        assert_eq!(home.state.former_homes().count(), asked, "{counter}");
+    }
+}

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::register_or_default;
-use crate::{ControlRecord, MaterialInfo, Outcome, Refusal, Register, State};
+use crate::{AlarmKind, ControlRecord, MaterialInfo, Outcome, Refusal, Register, State};
 
 /// Learns committed records; older and known ones change nothing (C7).
 pub(in crate::apply) fn commit(
@@ -14,11 +14,22 @@ pub(in crate::apply) fn commit(
     // Whatever a peer sends, other keys have no register.
     for record in records.iter().filter(|r| r.key.is_multi_region()) {
         let register = register_or_default(state, &record.key);
-        let committed = register.committed.as_deref();
-        if committed.is_none_or(|committed| state.rules().gives_way(committed, record)) {
-            adopt(state, index, register, record);
-        } else {
-            remember_displaced(state, index, register, record);
+        match register.committed.clone() {
+            None => adopt(state, index, register, record),
+            Some(committed) if state.rules().gives_way(&committed, record) => {
+                state.note_change_of_home(&committed, record);
+                // In the promotion's own entry, so that no crash separates them.
+                if record.unsafe_promotions > committed.unsafe_promotions
+                    && state.region() == Some(&record.primary)
+                {
+                    state.raise_alarm(AlarmKind::UnsafePromotion, &record.key.to_string());
+                }
+                adopt(state, index, register, record);
+            }
+            Some(committed) => {
+                state.note_change_of_home(record, &committed);
+                remember_displaced(state, index, register, record);
+            }
         }
     }
     Ok(Outcome::Applied)
@@ -50,7 +61,6 @@ fn adopt(state: &mut State, index: u64, mut register: Register, record: &Control
     register.promised = register.promised.max(Some(record.version.epoch.clone()));
     register.committed = Some(record.clone());
     register.sequence = index;
-    state.note_change_of_home(&record);
     state.follow_record(&register, &record);
     state.follow_takeover(&record);
     state.put_register(record.key, register);
