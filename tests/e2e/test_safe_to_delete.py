@@ -7,7 +7,7 @@ import pytest
 
 from harness import settings
 from harness.clients import gateway, refused
-from harness.cluster import Cluster, meridian
+from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 
 HOME, SECOND, _ = settings.REGIONS
@@ -77,3 +77,22 @@ def test_a_used_key_is_safe_after_a_period_in_which_it_is_disabled_everywhere_an
     assert verdicts(cluster, shared) == ["unknown"]
     cluster.advance_clock("91d")
     assert verdicts(cluster, *keys) == ["safe"] * 4
+
+
+def test_a_fetched_public_key_a_deleted_replica_or_a_refused_caller_keeps_a_key(cluster):
+    kms, other = gateway(cluster, HOME), gateway(cluster, SECOND)
+    public, wanted = new_key(kms, KeySpec="ECC_NIST_P256", KeyUsage="SIGN_VERIFY"), new_key(kms)
+    whole, shrunk = new_key(kms, MultiRegion=True), new_key(kms, MultiRegion=True)
+    for key in (whole, shrunk):
+        kms.replicate_key(KeyId=key, ReplicaRegion=SECOND)
+        wait_until(lambda key=key: other.describe_key(KeyId=key)["KeyMetadata"]["Enabled"], "the replica works")
+    other.schedule_key_deletion(KeyId=shrunk, PendingWindowInDays=7)
+    for key in (public, wanted):
+        kms.disable_key(KeyId=key)
+    cluster.advance_clock("91d")
+    wait_until(lambda: shrunk not in {key["KeyId"] for key in other.list_keys()["Keys"]}, "the replica is gone")
+    assert verdicts(cluster, public, wanted, whole, shrunk) == ["safe", "safe", "safe", "unknown"]
+
+    kms.get_public_key(KeyId=public)
+    refused(lambda: kms.encrypt(KeyId=wanted, Plaintext=b"x"), "DisabledException")
+    assert verdicts(cluster, public, wanted) == ["in use"] * 2

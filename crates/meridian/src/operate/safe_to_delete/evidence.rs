@@ -68,40 +68,56 @@ pub(super) async fn collect(args: &SafeToDeleteArgs) -> Result<Evidence, Failure
     search.asked.about(&args.key).await?;
     let found = search.ask(&Question::Uses(Filter::default()), 0).await?;
 
+    let holders = || found.keys.iter().filter(|(_, reply)| reply.is_there);
+    let details: Option<Vec<_>> = holders().map(|(_, reply)| reply.details).collect();
+    let details = details.unwrap_or_default();
+    let is_disabled = !details.is_empty() && details.iter().all(|it| it.is_disabled);
+
     // Regions remember the last use of a key for longer than records are kept.
     let remembered = found.keys.iter().filter_map(|(_, it)| it.last_used_ms);
     let mut last_used_s = remembered.map(seconds).max();
     let mut last_attempt_s = last_used_s;
     if last_used_s < Some(from_s) {
-        let [used_s, attempt_s] = search.recent_requests(&found.uses.uses).await?;
+        let [used_s, attempt_s] = search
+            .recent_requests(&found.uses.uses, is_disabled)
+            .await?;
         last_used_s = last_used_s.max(used_s);
         last_attempt_s = last_attempt_s.max(attempt_s);
     }
-    let holders = || found.keys.iter().filter(|(_, reply)| reply.is_there);
-    let details: Option<Vec<_>> = holders().map(|(_, reply)| reply.details).collect();
-    let details = details.unwrap_or_default();
     let created = || details.iter().map(|it| seconds(it.created_ms));
     let mut key = None;
     if let Some((first_s, created_s)) = created().min().zip(created().max()) {
         let mut disabled_since_s = None;
-        if details.iter().all(|it| it.is_disabled) {
+        // A use that was lost before the period may still have left a ciphertext.
+        let has_lost_records = found.unseen.iter().any(|it| search.counts(it, first_s));
+        let mut gaps = found.uses.coverage.gaps.iter();
+        let has_gaps = has_lost_records || gaps.any(|gap| gap.overlaps(Some(first_s), None));
+        if is_disabled {
+            // A loss within the period is a doubt of its own.
+            let complete_from_s = retained_from_s.max(has_gaps.then(|| from_s.saturating_sub(1)));
             let changes = search.state_changes().await?;
             let unchanged = StateChanges::default();
             let of_regions = holders().map(|(region, _)| {
                 let changes = changes.get(region).unwrap_or(&unchanged);
-                changes.disabled_since_s(retained_from_s)
+                changes.disabled_since_s(complete_from_s)
             });
             let of_regions: Option<Vec<_>> = of_regions.collect();
             disabled_since_s = of_regions.into_iter().flatten().max();
         }
-        // A use that was lost before the period may still have left a ciphertext.
-        let has_lost_records = found.unseen.iter().any(|it| search.counts(it, first_s));
+        // The last use of a replica is forgotten with it.
+        let uses = found.uses.uses.iter();
+        let replicas: u64 = uses.filter_map(|it| it.done.get("ReplicateKey")).sum();
+        let regions = BTreeSet::from_iter(holders().map(|(region, _)| region));
+        let may_lack_replica = replicas >= regions.len() as u64
+            || holders().any(|(_, reply)| reply.key.starts_with("mrk-"))
+                && (has_gaps || retained_from_s > Some(first_s));
         key = Some(KeyFacts {
             created_s,
             last_attempt_s,
             may_have_been_used: last_used_s.is_some()
                 || found.uses.uses.iter().any(is_crypto)
-                || has_lost_records,
+                || has_lost_records
+                || may_lack_replica,
             has_grant: holders().any(|(_, reply)| reply.grants > 0),
             has_public_key: details.iter().any(|it| it.has_public_key),
             disabled_since_s,
@@ -150,7 +166,11 @@ impl Search<'_> {
 
     /// Returns the last use and the last attempt in the period. `all` cannot tell them, because it
     /// has one time for all requests of a caller, such as DescribeKey.
-    async fn recent_requests(&mut self, all: &[Use]) -> Result<[Option<u32>; 2], Failure> {
+    async fn recent_requests(
+        &mut self,
+        all: &[Use],
+        is_disabled: bool,
+    ) -> Result<[Option<u32>; 2], Failure> {
         let from_s = self.checked_from_s;
         let [mut used_s, mut attempt_s] = [None, None];
         let operations = UsageOperation::ALL.iter().map(|it| it.as_str());
@@ -161,12 +181,15 @@ impl Search<'_> {
             }
             let mut filter = named(name);
             filter.from_s = Some(from_s);
-            if PREPARATIONS.contains(&name) {
+            // A disabled key still gives out its public key, and that caller will miss it.
+            let is_use = !PREPARATIONS.contains(&name);
+            let counts_success = is_use || is_disabled && name == "GetPublicKey";
+            if !counts_success {
                 filter.terms.push(Term::new(TermKind::Refused, ""));
             }
             for found in self.ask(&Question::Uses(filter), 0).await?.uses.uses {
                 attempt_s = attempt_s.max(Some(found.last_s));
-                if found.refused.is_empty() {
+                if is_use && found.refused.is_empty() {
                     used_s = used_s.max(Some(found.last_s));
                 }
             }

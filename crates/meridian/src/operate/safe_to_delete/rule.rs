@@ -34,8 +34,8 @@ pub(super) enum DeletionVerdict {
 pub(super) fn judge(key: &KeyFacts, from_s: u32) -> DeletionVerdict {
     let has_no_users = !key.may_have_been_used && !key.has_grant && !key.has_public_key;
     let since_s = match key.disabled_since_s {
-        _ if has_no_users => key.created_s,
         _ if key.last_attempt_s >= Some(from_s) => return DeletionVerdict::InUse,
+        _ if has_no_users => key.created_s,
         Some(disabled_s) => disabled_s.max(key.created_s),
         None => return DeletionVerdict::NeedsDisabling,
     };
@@ -53,16 +53,18 @@ pub(super) struct StateChanges {
 }
 
 impl StateChanges {
-    /// Returns since when a key that is disabled now has been so. Retention may have deleted the
-    /// records before `retained_from_s`, and with them those of attempts.
-    pub(super) fn disabled_since_s(&self, retained_from_s: Option<u32>) -> Option<u32> {
-        let enabled_s = self.enabled_s.iter().max();
-        // Disabling a disabled key changes nothing, so the first record counts.
-        let later = self.disabled_s.iter().filter(|it| Some(*it) >= enabled_s);
-        match later.min() {
-            Some(disabled_s) => retained_from_s.max(Some(*disabled_s)),
-            None => retained_from_s.filter(|_| enabled_s.is_none()),
-        }
+    /// Returns since when a key that is disabled now has been so. Records before `complete_from_s`
+    /// may be lost, also those of attempts.
+    pub(super) fn disabled_since_s(&self, complete_from_s: Option<u32>) -> Option<u32> {
+        let is_complete = |time_s: &u32| Some(*time_s) >= complete_from_s;
+        let enabled_s = self.enabled_s.iter().copied().filter(is_complete).max();
+        let disabled = || self.disabled_s.iter().copied().filter(is_complete);
+        // Disabling a disabled key changes nothing, so the first record counts. The order within a
+        // second is unknown.
+        let later = disabled().filter(|it| Some(*it) > enabled_s).min();
+        later
+            .or_else(|| disabled().find(|it| Some(*it) == enabled_s))
+            .or(complete_from_s.filter(|_| enabled_s.is_none()))
     }
 }
 
@@ -85,8 +87,8 @@ mod tests {
                 last_attempt_s: times[number / 16 % 3],
                 disabled_since_s: times[number / 48],
             };
-            let was_quiet = key.disabled_since_s == times[1] && key.last_attempt_s != times[2];
-            let is_safe = key.created_s == 0 && (number & 7 == 0 || was_quiet);
+            let is_unneeded = number & 7 == 0 || key.disabled_since_s == times[1];
+            let is_safe = key.created_s == 0 && key.last_attempt_s != times[2] && is_unneeded;
             let verdict = judge(&key, FROM_S);
             assert_eq!(verdict == DeletionVerdict::Safe, is_safe, "{key:?}");
             if let DeletionVerdict::TooRecent { since_s } = verdict {
@@ -94,15 +96,17 @@ mod tests {
             }
             safe += usize::from(is_safe);
         }
-        assert_eq!(safe, 23);
+        assert_eq!(safe, 20);
     }
 
     #[test]
     fn a_key_is_disabled_since_the_first_record_after_it_was_last_enabled() {
-        for (enabled, disabled, retained_from_s, expected) in [
+        for (enabled, disabled, complete_from_s, expected) in [
             (vec![], vec![30, 10], None, Some(10)),
             (vec![20], vec![10, 30, 40], None, Some(30)),
             (vec![20], vec![20], None, Some(20)),
+            (vec![20], vec![20, 90], None, Some(90)),
+            (vec![], vec![10, 90], Some(50), Some(90)),
             (vec![20], vec![10], Some(5), None),
             (vec![], vec![], None, None),
             (vec![], vec![], Some(50), Some(50)),
@@ -112,7 +116,7 @@ mod tests {
                 enabled_s: enabled,
                 disabled_s: disabled,
             };
-            let since_s = changes.disabled_since_s(retained_from_s);
+            let since_s = changes.disabled_since_s(complete_from_s);
             assert_eq!(since_s, expected, "{changes:?}");
         }
     }
