@@ -258,14 +258,15 @@ def test_the_plan_names_a_later_incarnation_whose_backups_are_missing(tmp_path):
 
 
 @pytest.mark.slow
-def test_a_recovery_warns_until_the_region_can_back_up(tmp_path):
+def test_a_recovery_fails_until_the_region_can_back_up(tmp_path):
     with Production(tmp_path, {EAST: 1}) as site:
         site.wait_for_backups()
         site.kill(EAST)
         configured, site.backups = site.backups, site.backups.rename(tmp_path / "offsite")
-        site.recover(EAST)
+        site.recover(EAST, can_back_up=False)
         check = [*site.recover_command(), "--output", site.operator.parent]
-        done = site.run(*check)
+        done = site.run(*check, check=False)
+        assert done.returncode == 1
         assert f"WARNING: {EAST} cannot back up" in done.stderr and str(configured) in done.stderr
         assert "secret keys. Keep any that a node runs from" in done.stdout
         configured.mkdir()

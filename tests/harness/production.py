@@ -403,14 +403,14 @@ class Production:
         command = ["recover", self.backups, "--kit", self.kit, *flags]
         return command + [word for site in lost for word in ("--lost", site)]
 
-    def recover(self, *lost: str, flags: Sequence[Any] = ()) -> Any:
+    def recover(self, *lost: str, flags: Sequence[Any] = (), can_back_up: bool = True) -> Any:
         """Recovers `REGION` or `REGION=HOSTS`, and returns the plan that was confirmed."""
         output = self.path("recovered")
         command = [*self.recover_command(*lost, flags=flags), "--output", output]
         plan = self.json(*command, check=False)["plan"]
         self.run(*command, "--confirm", plan["id"], "--no-wait")
         self.adopt(output)
-        assert self.json(*command, "--timeout", "90s")["status"] == "verified"
+        assert self.json(*command, "--timeout", "90s", check=can_back_up)["status"] == "verified"
         return plan
 
     def adopt(self, output: pathlib.Path) -> None:

@@ -228,6 +228,10 @@ async fn check(
         kms_os::say_err!("New keys and changes are at risk until `meridian kit check` passes.");
     }
     let checks = Checks::default()
+        .fail_if(
+            of_backups.has_failure,
+            "the Regions serve, but a backup fails; repair its location, and repeat this command",
+        )
         .skip_if(
             !unchecked.is_empty(),
             "no client's request is known to succeed",

@@ -43,10 +43,13 @@ pub struct Warnings {
     pub texts: Vec<String>,
     /// Whether a Region could not be checked.
     pub is_partial: bool,
+    /// Whether something that a Region is configured to do has failed.
+    pub has_failure: bool,
 }
 
 enum Warning {
     Found(String),
+    Failed(String),
     Unchecked(String),
 }
 
@@ -55,7 +58,8 @@ impl FromIterator<Warning> for Warnings {
         let mut all = Self::default();
         for warning in warnings {
             all.is_partial |= matches!(warning, Warning::Unchecked(_));
-            let (Warning::Found(text) | Warning::Unchecked(text)) = warning;
+            all.has_failure |= matches!(warning, Warning::Failed(_));
+            let (Warning::Found(text) | Warning::Failed(text) | Warning::Unchecked(text)) = warning;
             all.texts.push(text);
         }
         all
@@ -219,7 +223,7 @@ async fn wait_for_backup(
                     )));
                 }
                 if let Some(alarm) = &leader.backup_failure {
-                    return Some(Warning::Found(format!("{region} cannot back up: {alarm}")));
+                    return Some(Warning::Failed(format!("{region} cannot back up: {alarm}")));
                 }
                 "has not finished a backup yet"
             }
