@@ -26,18 +26,18 @@ GOOD, BAD, MISUSE, UNCHECKED = range(4)
 ENV = {"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true", "AWS_ENDPOINT_URL": "http://127.0.0.1:1"}
 
 CHANGES = """
-    backup create, backup key, cert api, cert api-authority, cert authority, cert issuer, cert node, cert operator,
-    cert renew, cert revoke, decrypt, domain-key rotate, drill heal, encrypt, init, key bound, key promote, key rescue,
-    key resume, key stop, key sync, kit create, kit operator, kit register, kit replace, kit unpack, local add-region,
-    local clock advance, local delay, local disk-free, local disk-full, local disk-hang, local disk-slow, local down,
-    local eventual-consistency, local fail-calls, local heal, local isolate, local kill, local latency, local loss,
-    local partition, local pause, local rate, local remove-region, local reset, local resume, local skew,
-    local slow-replication, local snapshot, local start, local stop, local up, migrate, node add, node prepare,
-    node promote, node remove, node replace, node snapshot, node transfer-leader, recover, region accept-iam-loss,
-    region add, region evict, region failback, region found, region invite, region isolate, region link, region prepare,
-    region promote, region readmit, region recovery-key, region rekey, region remove, region renew, region return,
-    region upgrade, region withdraw, restore, root-key retire, root-key rotate, root-key seal, root-key unlock,
-    twin calls, twin read, twin up
+    audit import, backup create, backup key, cert api, cert api-authority, cert authority, cert issuer, cert node,
+    cert operator, cert renew, cert revoke, decrypt, domain-key rotate, drill heal, encrypt, init, key bound,
+    key promote, key rescue, key resume, key stop, key sync, kit create, kit operator, kit register, kit replace,
+    kit unpack, local add-region, local clock advance, local delay, local disk-free, local disk-full, local disk-hang,
+    local disk-slow, local down, local eventual-consistency, local fail-calls, local heal, local isolate, local kill,
+    local latency, local loss, local partition, local pause, local rate, local remove-region, local reset, local resume,
+    local skew, local slow-replication, local snapshot, local start, local stop, local up, migrate, node add,
+    node prepare, node promote, node remove, node replace, node snapshot, node transfer-leader, recover,
+    region accept-iam-loss, region acknowledge, region add, region evict, region failback, region found, region invite,
+    region isolate, region link, region prepare, region promote, region readmit, region recovery-key, region rekey,
+    region remove, region renew, region return, region upgrade, region withdraw, restore, root-key retire,
+    root-key rotate, root-key seal, root-key unlock, twin calls, twin read, twin up
 """
 # Servers, experiments, helper processes, and commands that print what the program or one file has.
 NEITHER = """

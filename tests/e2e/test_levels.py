@@ -12,7 +12,8 @@ import pytest
 from harness.cluster import wait_until
 from harness.production import EAST, WEST, WITNESS, Production, outcome
 
-FLOOR, NEXT = 8, 9
+# NEXT is above the newest level of this release.
+FLOOR, NEXT = 8, 10
 
 
 def configure(node, level, uptime_s=None, date=None):
@@ -71,7 +72,7 @@ def test_the_level_rises_when_no_member_and_no_date_holds_it_back(binary, tmp_pa
         )
         restart(site, [three], FLOOR, wait=False)
         assert three.process.wait(timeout=30) != 0
-        assert "the Region is at feature level 9" in (tmp_path / f"{EAST}-{three.host}.log").read_text()
+        assert "the Region is at feature level 10" in (tmp_path / f"{EAST}-{three.host}.log").read_text()
 
 
 def test_the_raise_waits_for_a_day_unless_the_operator_confirms_it(binary, tmp_path):
@@ -94,7 +95,7 @@ def test_the_raise_waits_for_a_day_unless_the_operator_confirms_it(binary, tmp_p
         restore = ["restore", site.backups, "--key", key, "--config", node.config, "--others", node.config]
         recover = [*site.recover_command(EAST), "--output", tmp_path / "new"]
         for command in (restore, recover):
-            assert "a source is at feature level 9" in site.fails(*command)
+            assert "a source is at feature level 10" in site.fails(*command)
 
 
 @pytest.mark.parametrize("level", [1, 7])

@@ -263,10 +263,10 @@ def assert_restores_whole(production, region, backups):
     # With `--others`, the command gives the configuration a new incarnation itself.
     other = shutil.copy(region.config, region.config.with_name("other.toml"))
     restore = ["restore", backups, "--key", key, "--config", region.config, "--others", other]
-    assert "The Region returns at feature level 8." in region.run(*restore, check=False).stdout
+    assert "The Region returns at feature level 9." in region.run(*restore, check=False).stdout
     region.run(*restore, "--confirm", HOME)
     # The level is in the restored files, and no raise at the start stands in for it.
-    assert (production.directory / NODE / "data" / "level").read_text() == "8\n"
+    assert (production.directory / NODE / "data" / "level").read_text() == "9\n"
     with region:
         production.compare(region, without={"pending deletion", "session", fixture.USAGE})
         restrictions.compare(production, region)

@@ -205,7 +205,7 @@ impl RoomLeft {
         self.reserve_bytes = (bytes(disk.f_blocks) / RESERVED_PART).min(MOST_RESERVE_BYTES);
         // The parent's files can still double when this folder is full.
         if let Some(parent_bytes) = self.parent_bytes {
-            self.reserve_bytes += self.reserve_bytes + parent_bytes;
+            self.reserve_bytes = 2 * self.reserve_bytes + parent_bytes;
         }
         if bytes(disk.f_bavail) < self.reserve_bytes + LOOK_EVERY_BYTES {
             return Err(io::ErrorKind::StorageFull.into());

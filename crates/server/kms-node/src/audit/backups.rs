@@ -78,7 +78,7 @@ impl AuditBackups {
     pub(crate) async fn store_verified(&self, file: &FullFile) -> Result<(), BoxError> {
         let mut intact = Vec::new();
         for segment in self.segments_of(file.name()).await? {
-            let mut input = self.archive().read(&segment.to_string()).await?;
+            let mut input = self.location().read(&segment.to_string()).await?;
             let read = move || {
                 let mut bytes = Vec::new();
                 input.read_to_end(&mut bytes).map(|_| object_digest(&bytes))
@@ -104,7 +104,7 @@ impl AuditBackups {
             false => has_had_time && is_predecessor(&state, name.incarnation),
         };
         let mut logs: BTreeMap<String, Vec<_>> = BTreeMap::new();
-        for stored in self.archive().list().await? {
+        for stored in self.location().list().await? {
             if let Some(name) = SegmentName::parse(&stored.name).filter(is_gone) {
                 logs.entry(name.log_id.clone())
                     .or_default()
@@ -119,13 +119,13 @@ impl AuditBackups {
         let oldest_s = retention.oldest_s(state.region_time());
         for stored in logs.into_values() {
             for name in audit_segment::expired(stored, &local, retention.most_bytes, oldest_s) {
-                self.archive().remove(&name.to_string()).await?;
+                self.location().remove(&name.to_string()).await?;
             }
         }
         Ok(())
     }
 
-    fn archive(&self) -> &Archive {
+    fn location(&self) -> &Archive {
         &self.plan.audit_archive
     }
 
@@ -244,7 +244,7 @@ impl AuditBackups {
 
     async fn segments_of(&self, file: &str) -> Result<Vec<SegmentName>, BoxError> {
         let prefix = format!("{}.{}.{}.", self.incarnation, self.audit.id(), stem(file));
-        let listed = self.archive().list_prefix(&prefix).await?;
+        let listed = self.location().list_prefix(&prefix).await?;
         Ok(Vec::from_iter(
             listed.iter().filter_map(|it| SegmentName::parse(&it.name)),
         ))
@@ -314,10 +314,10 @@ impl AuditBackups {
         };
         let (name, sealed) = blocking(seal).await??;
         let content = ExactCopy(Cursor::new(sealed));
-        self.archive().keep_new(&name.to_string(), content).await?;
+        self.location().keep_new(&name.to_string(), content).await?;
         for merged in Vec::from_iter(chain.splice(kept.., [name])) {
             // It only takes space, and retention deletes it with its file.
-            if let Err(error) = self.archive().remove(&merged.to_string()).await {
+            if let Err(error) = self.location().remove(&merged.to_string()).await {
                 tracing::debug!(%error, "cannot delete a merged segment of audit records");
             }
         }
