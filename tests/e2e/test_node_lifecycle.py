@@ -5,7 +5,6 @@ The judge is a model of what the manual promises. It sees only the process, `/re
 
 import collections
 import dataclasses
-import datetime
 import json
 import random
 import shutil
