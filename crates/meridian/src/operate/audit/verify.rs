@@ -133,7 +133,8 @@ impl Report {
         let read = || report.judged.iter().map(|log| &log.name);
         // Whoever deletes a whole log gets a new one with the next start.
         let is_expected = |name: &LogName| {
-            let has_successor = read().any(|other| other.writer() == name.writer());
+            let mut running = report.judged.iter().filter(|log| log.lost_tail.is_none());
+            let has_successor = running.any(|log| log.name.writer() == name.writer());
             (args.logs.are_all() || has_successor) && !args.lost.contains(name)
         };
         let absent = memories
