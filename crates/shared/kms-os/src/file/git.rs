@@ -17,9 +17,14 @@ const EVERYTHING: &str = "# This directory holds secrets.\n*\n";
 /// other files is the user's, so only single secrets in it are ignored.
 pub fn secret_dir(path: &Path) -> Result<(), FileError> {
     private_dir(path)?;
-    match fs::read_dir(path).map_err(io_error("read", path))?.next() {
-        Some(_) => Ok(()),
-        None => ignore_dir_in_git(path),
+    let mut entries = fs::read_dir(path).map_err(io_error("read", path))?;
+    // An interrupted call leaves its temporary file.
+    let is_own = |entry: fs::DirEntry| {
+        super::AtomicFile::final_name(&entry.file_name().to_string_lossy()) == Some(GITIGNORE)
+    };
+    match entries.all(|entry| entry.is_ok_and(is_own)) {
+        true => ignore_dir_in_git(path),
+        false => Ok(()),
     }
 }
 
