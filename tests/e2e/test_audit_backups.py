@@ -71,7 +71,7 @@ def test_a_region_that_is_killed_under_load_gets_its_records_back(binary, tmp_pa
 
             site.recover(EAST)
             found = site.json("audit", "tail", "-n", 100_000, "--key", key, "--region", EAST, check=False)
-            assert required <= {record["requestID"] for record in found}
+            assert required <= {record["requestID"] for record in found["events"]}
 
         data = site.of(EAST)[0].directory / "data"
         verify = ["audit", "verify", "--log", data / "audit", "--remembered", remembered]

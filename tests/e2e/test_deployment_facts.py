@@ -39,7 +39,7 @@ def test_a_later_region_knows_revocations_and_the_stops_of_a_retired_authority(s
     site.replicate(key, EAST, SOUTH)
     for node in site.nodes:
         assert "revoked" in site.fails("key", "resume", key, *site.at(node, revoked))
-        site.fails("region", "registers", *site.at(node, retired))
+        assert site.run("region", "registers", *site.at(node, retired), check=False).returncode == 3
     assert outcome(site.kms(SOUTH).decrypt, CiphertextBlob=blob) == "DisabledException"
     assert "this recovery kit has been replaced" in site.fails("kit", "register", "--kit", old_kit)
     site.run("key", "resume", key)

@@ -296,7 +296,7 @@ def test_a_hangup_does_not_end_a_repair_that_is_just_starting(cluster, game_day,
         os.killpg(running.process.pid, signal.SIGHUP)
         time.sleep(0.0002)
     running.until("meridian: interrupted")
-    assert running.process.wait(120) == 1
+    assert running.process.wait(120) == 3
     assert_healed(cluster, tmp_path)
     assert undo_files() == []
 

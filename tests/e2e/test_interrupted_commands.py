@@ -141,7 +141,8 @@ def test_seal_ends_with_shares_that_open_the_file(binary, tmp_path):
         shares = path.with_name("shares")
         done = interrupt(point, "root-key", "seal", "--file", path, "--new-shares", "2/2", "--output", shares)
         assert done.returncode == 0 or "is already sealed for the shares" in done.stderr, f"{point}: {done.stderr}"
-        assert path.read_text().startswith("meridian-sealed") and names(shares) == {"1.share", "2.share"}, point
+        assert path.read_text().startswith("meridian-sealed"), point
+        assert names(shares) == {".gitignore", "1.share", "2.share"}, point
         assert newest_name(path, "--share", shares / "1.share", "--share", shares / "2.share") == name, point
 
 
@@ -173,7 +174,7 @@ def test_an_authority_is_completed(binary, tmp_path):
     for point in kill_points.each():
         pki = tmp_path / str(point.number)
         done = interrupt(point, "cert", "authority", "--output", pki)
-        assert has_finished(point, done) and names(pki) == {"ca.pem", "ca.key"}, f"{point}: {done.stderr}"
+        assert has_finished(point, done) and names(pki) == {".gitignore", "ca.pem", "ca.key"}, f"{point}: {done.stderr}"
         # Refuses a certificate and a key that are not a pair.
         meridian("cert", "operator", "--ca-dir", pki, "--output", pki)
     shutil.copy(tmp_path / "1" / "ca.key", pki)
@@ -188,7 +189,7 @@ def test_a_prepared_region_is_completed(binary, tmp_path):
     for point in kill_points.each():
         output = tmp_path / str(point.number)
         done = interrupt(point, "region", "prepare", REGION, "--output", output, *certificates)
-        assert has_finished(point, done) and names(output) == expected, f"{point}: {done.stderr}"
+        assert has_finished(point, done) and names(output) == expected | {".gitignore"}, f"{point}: {done.stderr}"
         assert json.loads((output / "region.json").read_text())["region"] == REGION
         assert len(keys(output / "root.key")[0]) == len(keys(output / "signing.key")[0]) == 64, point
 

@@ -104,6 +104,7 @@ def test_below_the_floor_nothing_is_served_until_a_majority_can_raise_the_level(
     one, two, three = site.nodes
     try:
         site.start(*site.nodes, wait=False)
+        site.found(EAST, check=False)
         wait_until(lambda: status(site)["level"] == level, "the Region is founded")
         # A date holds back only the levels above the floor.
         restart(site, [one, two], NEXT, wait=False, date="2999-12-31")
@@ -125,6 +126,7 @@ def test_below_the_floor_a_promotion_is_refused_instead_of_queued(binary, tmp_pa
     site = deployment(tmp_path, {EAST: 1, WEST: 1, WITNESS: 1}, 7)
     try:
         site.start(*site.of(EAST), *site.of(WITNESS), wait=False)
+        site.found(EAST, WITNESS, check=False)
         wait_until(lambda: status(site)["level"] == 7, "the Region is founded")
         assert "The raise waits for node 1" in site.fails("region", "promote", "--lost", WEST, "--to", EAST)
     finally:

@@ -43,7 +43,7 @@ def test_a_node_is_founded_and_its_certificates_are_managed(shell):
     as_ann += " --cert ann/ann.pem --key-file ann/ann.key"
     shell.run(as_ann)
     shell.paste_rest()
-    shell.run(as_ann, code=1)
+    assert "revoked" in shell.run(f"{as_ann} 2>&1", code=3)
     assert originals.isdisjoint(path.read_text() for path in certificates)
     shell.run("openssl verify -CAfile api-authority/api-ca.pem -verify_ip 127.1.0.14 four/api.pem")
     assert json.loads(server.log.read_text().splitlines()[0])
@@ -128,6 +128,8 @@ def test_a_lost_region_is_replaced_and_evicted(shell):
     shell.run(f"meridian local kill {US}")
     shell.paste_through("key promote")
     assert [kms.members(key, EU)[0] for key in keys] == [EU, US]
+    shell.paste_through("region status", code=1)
+    shell.paste_through("rotation status", code=3)
     shell.paste_rest()
     wait_until(lambda: all(kms.members(key, EU) == [EU] for key in keys), "both keys have one member")
 
@@ -150,6 +152,7 @@ def test_keys_and_the_identity_home_fail_back(shell):
     for user, last_command, primary_of_other in ways:
         other = site.create_key(EU, US)
         site.stop(US)
+        shell.paste_through("region status", code=1)
         promoted = shell.paste_through("region promote")
         shell.export(KEY=key, IDENTITY_KEY=re.search(r"(mrk-\w+) .* the identity key", promoted)[1])
         shell.run(f"aws iam create-user --user-name {user} {in_eu}")
@@ -223,8 +226,8 @@ def test_a_region_is_restored_from_a_backup_and_from_a_disk(shell):
     shell.paste_through("mv ")
     renew_incarnation()
     (restore,) = shell.pending
-    shell.paste_through("--from-disk", code=1)
-    shell.run(f"{restore} --confirm {US}")
+    plan = shell.paste_through("--from-disk", code=1)
+    shell.run(f"{restore} {re.search(r'--confirm .*', plan)[0]}")
     site.start(US)
     site.wait_ready(US)
     assert site.decrypts(ciphertext)

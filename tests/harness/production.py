@@ -133,9 +133,8 @@ class Production:
         try:
             self.start(*self.nodes, wait=False)
             # The `init` of some earlier releases leaves a ticket, with which nodes found their Region.
-            for region in [] if self.has_tickets else self.regions():
-                wait_until(lambda region=region: region in self.run("region", "status", check=False).stdout, region)
-                self.run("region", "found", "--in", region)
+            if not self.has_tickets:
+                self.found(*self.regions())
             self.wait_ready(*self.nodes)
             if self.settles:
                 self.settle()
@@ -151,6 +150,11 @@ class Production:
     def __exit__(self, *_: object) -> None:
         for node in self.started:
             node.kill()
+
+    def found(self, *regions: str, check: bool = True) -> None:
+        for region in regions:
+            wait_until(lambda region=region: region in self.run("region", "status", check=False).stdout, region)
+            self.run("region", "found", "--in", region, check=check)
 
     def path(self, name: str) -> pathlib.Path:
         return self.root / f"{next(self.names)}-{name}"

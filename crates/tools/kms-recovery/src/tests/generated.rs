@@ -212,7 +212,13 @@ impl History<'_> {
         }
         self.check_majority(&found);
 
-        let plan = self.plan(&request, &found).unwrap();
+        // Without its denials, the plan names all that another branch has.
+        let others = found.iter().filter(|it| !std::ptr::eq(*it, chosen));
+        let bare = RecoveryRequest {
+            drop_denials_of: others.flat_map(|it| &it.sites).map(Site::name).collect(),
+            ..request.clone()
+        };
+        let plan = self.plan(&bare, &found).unwrap();
         let left = self.check_plan(&plan, chosen, &found);
         self.carry_out(request, chosen, &found, &left);
     }
@@ -337,7 +343,7 @@ impl History<'_> {
                     Extra::Destroyed(_) => "destroyed",
                     Extra::Disabled(_) => "disabled",
                     Extra::Deny(_) => "deny",
-                    Extra::Revoked(_) => "revoked",
+                    Extra::Revoked(..) => "revoked",
                     Extra::DeletedAccessKey(_) => "deleted access key",
                 });
             }
@@ -463,6 +469,9 @@ impl History<'_> {
             Extra::Disabled(key) if is_own_region => {
                 expected.keys.get_mut(key).unwrap().is_disabled = true;
                 self.count("carried disabled state");
+            }
+            Extra::Revoked(key, grant) if is_own_region => {
+                expected.keys.get_mut(key).unwrap().grants.remove(grant);
             }
             Extra::DeletedAccessKey(id) => {
                 expected.access_keys.remove(id);

@@ -33,7 +33,7 @@ pub(super) enum Extra {
     Destroyed(KeyId),
     Disabled(KeyId),
     Deny(KeyId),
-    Revoked(KeyId),
+    Revoked(KeyId, u8),
     DeletedAccessKey(String),
 }
 
@@ -106,9 +106,8 @@ pub(super) fn extras(own: &Content, other: &Content, base: &Content) -> BTreeSet
         if theirs.has_deny && !before.has_deny && !ours.has_deny {
             found.insert(Extra::Deny(id));
         }
-        if !(&before.grants - &theirs.grants).is_disjoint(&ours.grants) {
-            found.insert(Extra::Revoked(id));
-        }
+        let revoked = &(&before.grants - &theirs.grants) & &ours.grants;
+        found.extend(revoked.into_iter().map(|grant| Extra::Revoked(id, grant)));
     }
     let destroyed = &other.destroyed - &base.destroyed;
     let live = destroyed.into_iter().filter(|it| own.keys.contains_key(it));
@@ -150,7 +149,7 @@ impl Extra {
             | Self::Destroyed(key)
             | Self::Disabled(key)
             | Self::Deny(key)
-            | Self::Revoked(key) => key.to_string(),
+            | Self::Revoked(key, _) => key.to_string(),
         }
     }
 

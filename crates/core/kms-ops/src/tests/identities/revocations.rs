@@ -66,7 +66,9 @@ fn before_the_fork() -> Fixture {
 /// Returns a home in a later epoch, which has seen `FORMER` as the home meanwhile.
 fn promoted(earlier: &Fixture) -> Fixture {
     let mut home = earlier.copy();
-    for (counter, name) in [(5, FORMER), (6, "us-east-1")] {
+    let last = home.state.identity_record().unwrap().version.epoch.counter;
+    let first = (last + 1).max(5);
+    for (counter, name) in [(first, FORMER), (first + 1, "us-east-1")] {
         let record = ControlRecord::clone(home.state.identity_record().unwrap());
         let epoch = Epoch {
             counter,
@@ -228,18 +230,15 @@ fn only_a_former_home_that_is_not_isolated_is_heard_and_only_once() {
 }
 
 #[test]
-fn a_former_home_cannot_reach_what_was_created_after_its_epoch() {
+fn a_former_home_cannot_revoke_a_key_or_permission_from_after_its_epoch() {
     let mut home = promoted(&before_the_fork());
-    run(
-        &mut home,
-        "CreateUser UserName=eve; CreateAccessKey UserName=eve; CreateRole RoleName=new AssumeRolePolicyDocument=@own-trusted",
-    );
+    run(&mut home, DELETE_KEY);
+    let given = "CreateAccessKey @ann; PutUserPolicy @ann PolicyName=new PolicyDocument=@allow";
+    run(&mut home, given);
     // It has followed the home, and claims that the histories fork only now.
     let claimed = home.copy();
-    let mut later = claimed.copy();
-    run(&mut later, TAG);
-    let lost =
-        "DeleteRole RoleName=new; PutUserPolicy UserName=eve PolicyName=x PolicyDocument=@deny";
+    let later = promoted(&claimed);
+    let lost = &format!("{DELETE_KEY}; DeleteUserPolicy @ann PolicyName=new");
     let (_, command) = repeat(&claimed, lost, &later);
     assert!(matches!(&command, Command::RepeatRevocations { changes, .. } if changes.len() >= 2));
     assert_eq!(home.run(command), Outcome::Applied);

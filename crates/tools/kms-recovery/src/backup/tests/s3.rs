@@ -104,7 +104,8 @@ impl FaultyS3 {
     ) -> (u16, Vec<u8>) {
         let name = target.strip_prefix("/bucket/").unwrap();
         let path = self.dir.join(name);
-        if let Some(prefix) = name.strip_prefix("?list-type=2&prefix=") {
+        if let Some(query) = name.strip_prefix("?list-type=2&prefix=") {
+            let prefix = query.strip_suffix("&delimiter=%2F").unwrap();
             let objects = fs::read_dir(&self.dir).unwrap().filter_map(|entry| {
                 let entry = entry.unwrap();
                 let key = entry.file_name().into_string().unwrap();
