@@ -71,6 +71,17 @@ impl AuditArchive {
     /// Returns once the archive has the file's content. It never replaces other content.
     pub(crate) async fn store_verified(&self, file: &FullFile) -> Result<(), BoxError> {
         let file = file.clone();
+        // It may have been archived before it was compressed.
+        let [plain, _] = file.names();
+        match self.archive.read(&format!("{}-{plain}", self.region)).await {
+            Err(error) if error.is_not_found() => {}
+            archived => {
+                let (archived, file) = (archived?, file.clone());
+                if blocking(move || has_same_bytes(file.open()?, archived)).await?? {
+                    return Ok(());
+                }
+            }
+        }
         self.store_content(move || file.stored()).await
     }
 
