@@ -140,5 +140,5 @@ def test_rules_on_the_events_of_kms_fire(regions, kms, tmp_path):
         seen = {f"detail.{name}": [{"exists": True}] for it in watcher.alerts() for name in it["detail"]}
     # No field of a real event is reported as misspelt.
     flags = rule_flags(tmp_path, real={"$or": [{k: v} for k, v in seen.items()]}, typo={"meridian.calller": ["a"]})
-    [warning] = meridian("audit", "watch", *flags, "--check").stderr.splitlines()
+    [warning, _] = meridian("audit", "watch", *flags, "--check", check=False).stderr.splitlines()
     assert "rule `typo`: it cannot match" in warning

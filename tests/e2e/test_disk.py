@@ -3,6 +3,7 @@
 The disk is a small file system in memory, which takes the right to mount one.
 """
 
+import concurrent.futures
 import os
 import shutil
 import stat
@@ -76,10 +77,13 @@ def test_a_node_that_starts_on_a_full_disk_waits_for_room(small):
     key = client.create_key()["KeyMetadata"]["KeyId"]
     small.local("stop", f"{REGION}/1")
     ballast = fill(small, leave_kib=512)
-    small.local("start", f"{REGION}/1", check=False, timeout_s=60)
-    wait_until(lambda: "will start when space is freed" in log(small), "it says what it lacks")
-    process = node(small)["pid"]
-    ballast.unlink()
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        # The command returns once the node responds.
+        start = pool.submit(small.local, "start", f"{REGION}/1")
+        wait_until(lambda: "will start when space is freed" in log(small), "it says what it lacks")
+        process = node(small)["pid"]
+        ballast.unlink()
+        start.result()
     small.wait_ready()
     assert node(small)["pid"] == process, "it waited, and did not end"
     assert client.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] == "Enabled"

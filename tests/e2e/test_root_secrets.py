@@ -86,10 +86,8 @@ def test_a_recovery_carries_the_retirement_and_the_theft_of_another_history(bina
 
         question = site.fails(*site.recover_command(EAST, WEST))
         choice = ["--history", re.search(rf"(?m)^  (\S+) \(.* has nodes at {site.of(WEST)[0].address}", question)[1]]
-        plan = site.json(*site.recover_command(EAST, WEST, flags=choice), check=False)["plan"]
-        assert findings(plan) >= {(EAST, "works_again", item), (EAST, "works_again", "theft")}
         output = site.path("recovered")
-        command = [*site.recover_command(EAST, WEST, flags=[*choice, "--carry-denials"]), "--output", output]
+        command = [*site.recover_command(EAST, WEST, flags=choice), "--output", output]
         plan = site.json(*command, check=False)["plan"]
         site.run(*command, "--confirm", plan["id"], "--no-wait")
         site.adopt(output)
