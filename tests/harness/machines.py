@@ -22,7 +22,8 @@ class Machines:
 
     def __init__(self, output: pathlib.Path, *sites: str):
         self.output = output
-        backups = [] if any(str(word).startswith("--backup-to") for word in sites) else ["--no-backups"]
+        is_release = pathlib.Path(settings.BINARY).parent.name in releases.COMMITS
+        backups = [] if is_release or any(str(word).startswith("--backup-to") for word in sites) else ["--no-backups"]
         made = json.loads(meridian("init", "--output", output, *sites, *backups, "--json").stdout)
         self.hosts = {node["folder"]: node["host"] for node in made["nodes"]}
         self.unfounded = {node.split("-node-")[0] for node in self.hosts}
@@ -72,7 +73,9 @@ class Machines:
             nodes = [node for node in self.hosts if node.startswith(f"{region}-node-")]
             if all(node in self.running for node in nodes):
                 self.unfounded.remove(region)
-                self.operator("region", "found", "--in", region)
+                # `init` of an earlier release leaves the founding to the first node.
+                if not tomllib.loads(self.configuration(nodes[0]).read_text()).get("bootstrap"):
+                    self.operator("region", "found", "--in", region)
 
     def wait_ready(self, *nodes: str, timeout_s: float = 60):
         self.found()
