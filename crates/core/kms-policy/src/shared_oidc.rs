@@ -39,7 +39,7 @@ const TENANT_IN_AUDIENCE: &[&str] = &[
     "sandboxes.cloud",
 ];
 
-/// What precedes the customer's name in the subjects of GitHub, GitLab, HCP Terraform and Buildkite.
+/// Precedes the customer's name in the subjects of GitHub, GitLab, HCP Terraform and Buildkite.
 const SUBJECT_LABELS: &[&str] = &["repo:", "project_path:", "organization:"];
 
 /// How much a condition must say about the customer.

@@ -57,7 +57,7 @@ pub(crate) struct RecoverArgs {
     /// A PEM file with the authority of clients' certificates [default: the one in the backups].
     #[arg(long, value_name = "FILE", value_parser = |path: &str| read_certificates(path.as_ref()))]
     client_ca: Option<String>,
-    /// A name that a client's certificate may have. May be repeated [default: those in the backups].
+    /// A name that client certificates may have. May be repeated [default: those in the backups].
     #[arg(long = "client-name", value_name = "NAME")]
     client_names: Vec<String>,
     /// Rebuild this lost Region although it has no backup or disk. May be repeated.

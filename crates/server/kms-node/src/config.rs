@@ -119,8 +119,8 @@ pub struct NodeConfig {
     /// `X-Forwarded-For`.
     #[serde(default)]
     pub trusted_proxies: Vec<Network>,
-    /// Addresses or networks of load balancers that pass TLS through. Each of their connections must
-    /// begin with the client's address, in version 2 of the PROXY protocol.
+    /// Addresses or networks of load balancers that pass TLS through. Each of their connections
+    /// must begin with the client's address, in version 2 of the PROXY protocol.
     #[serde(default)]
     pub proxy_protocol_from: Vec<Network>,
     /// The initial identity home. Defaults to the first data Region of the voter list. Used only

@@ -99,7 +99,7 @@ impl FileProvider {
         Ok(self.replace_text(text.as_bytes())?)
     }
 
-    /// Like [`Self::create`] followed by [`Self::seal`], but the key never reaches the disk in clear.
+    /// Like [`Self::create`] followed by [`Self::seal`], but the key is never on disk in clear.
     pub fn create_sealed<E: From<RootKeyError>>(
         &self,
         recipients: &Recipients,

@@ -250,7 +250,8 @@ impl<'a> Importer<'a> {
     /// Anyone can encrypt for the kit, so only a segment that a node of the Region signed counts.
     fn open(&self, name: &SegmentName, bytes: &[u8]) -> Result<Vec<u8>, BoxError> {
         let sealed = SealedBackup::read(bytes)?;
-        let (id, header) = (sealed.id(), sealed.header().clone());
+        let id = sealed.id();
+        let header = sealed.header().clone();
         let is_recipient = |key: &&Arc<RecoveryKey>| {
             header
                 .keys
@@ -337,8 +338,8 @@ fn describe(name: &SegmentName) -> Option<ImportedAudit> {
     })
 }
 
-/// Joins segments. They overlap after a merge, and differ after a rollback of the node's disk, whose
-/// records from before and after it are all kept.
+/// Joins segments. They overlap after a merge, and differ after a rollback of the node's disk,
+/// whose records from before and after it are all kept.
 #[derive(Default)]
 struct FileLines {
     text: Vec<u8>,

@@ -21,8 +21,8 @@ pub(crate) enum ClientCheck {
     NotChecked(String),
 }
 
-/// Lists one key, which is no use of a key and changes nothing. Where clients need a certificate, it
-/// checks that the node refuses one without.
+/// Lists one key, which is no use of a key and changes nothing. Where clients need a certificate,
+/// it checks that the node refuses one without.
 pub(crate) async fn run(
     access: &ClientAccess,
     keys: &[Arc<RecoveryKey>],

@@ -194,7 +194,9 @@ mod tests {
         let mut proceeded = 0;
         for case in 0..1_u32 << 13 {
             let bit = |at: u32| case >> at & 1 == 1;
-            let (has_ca, is_recorded, is_carried) = (bit(0), bit(1), bit(2));
+            let has_ca = bit(0);
+            let is_recorded = bit(1);
+            let is_carried = bit(2);
             let old = Restrictions {
                 is_sealed: bit(3) && is_recorded,
                 client_ca: (has_ca && is_carried).then(|| "old".into()),
@@ -227,7 +229,8 @@ mod tests {
                 continue;
             }
             proceeded += 1;
-            let (is_any_client_welcome, is_any_name_welcome) = (bit(10), bit(10) || bit(11));
+            let is_any_client_welcome = bit(10);
+            let is_any_name_welcome = bit(10) || bit(11);
             assert!(new.is_sealed || !old.is_sealed || bit(9), "{case}");
             assert!(
                 new.client_ca.is_some() || !has_ca || is_any_client_welcome,

@@ -74,7 +74,8 @@ impl State {
         if self.former_homes().all(|region| region != from) {
             return Err(Refusal::IdentityGap);
         }
-        let (before, noted) = (self.identity().clone(), self.tables.changed_parts.clone());
+        let before = self.identity().clone();
+        let noted = self.tables.changed_parts.clone();
         // The sender names the fork, and must not reach what was created after its epoch.
         let latest_fork = match self.tables.former_homes.get(from) {
             Some(home) => before.end_of_epoch(&home.epoch).unwrap_or_default(),

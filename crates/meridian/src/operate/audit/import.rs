@@ -28,7 +28,8 @@ pub struct ImportArgs {
 }
 
 pub(super) async fn run(args: &ImportArgs) -> Result<(), Failure> {
-    let (kit, access) = (args.kit.open()?, args.access.open()?);
+    let kit = args.kit.open()?;
+    let access = args.access.open()?;
     let mut leader = access.leader(args.region.as_ref()).await?;
     let status = leader.status(Default::default()).await?;
     let nodes = Vec::from_iter(status.members.into_iter().map(|it| it.cluster));

@@ -26,7 +26,9 @@ pub(super) fn excuse(
         let at = remembered.leaves.iter().rposition(|leaf| is_end(end, leaf));
         at.map_or(u64::MAX, |at| remembered.first + at as u64 + 1)
     };
-    let (mut deleted_until, mut imported_until, mut imported) = (0, 0, None);
+    let mut deleted_until = 0;
+    let mut imported_until = 0;
+    let mut imported = None;
     for change in changes {
         match change {
             LostLogChange::Deleted(end) => deleted_until = deleted_until.max(position(end)),

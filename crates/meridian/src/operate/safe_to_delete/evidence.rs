@@ -172,7 +172,8 @@ impl Search<'_> {
         is_disabled: bool,
     ) -> Result<[Option<u32>; 2], Failure> {
         let from_s = self.checked_from_s;
-        let [mut used_s, mut attempt_s] = [None, None];
+        let mut used_s = None;
+        let mut attempt_s = None;
         let operations = UsageOperation::ALL.iter().map(|it| it.as_str());
         for name in operations.chain(PREPARATIONS) {
             let mut recent = all.iter().filter(|it| it.last_s >= from_s);

@@ -46,7 +46,8 @@ impl AuditArchive {
             // Only the first listing counts, so that what a lifecycle rule deletes stays deleted.
             if self.stored.is_none() {
                 let sizes = BTreeMap::from_iter(listed.map(|file| (file.name, file.bytes)));
-                let (region, files) = (self.region.clone(), files.to_vec());
+                let region = self.region.clone();
+                let files = files.to_vec();
                 // Reading the whole archive after each start would take too long.
                 let has_same_size = move |file: &FullFile| {
                     file.stored().is_ok_and(|(name, file)| {
@@ -76,7 +77,8 @@ impl AuditArchive {
         match self.archive.read(&format!("{}-{plain}", self.region)).await {
             Err(error) if error.is_not_found() => {}
             archived => {
-                let (archived, file) = (archived?, file.clone());
+                let archived = archived?;
+                let file = file.clone();
                 if blocking(move || has_same_bytes(file.open()?, archived)).await?? {
                     return Ok(());
                 }

@@ -188,7 +188,8 @@ impl AuditBackups {
         let tail = blocking(move || audit.active_tail()).await?.ok().flatten();
         let records_in_full_files = self.audit.records_in_full_files();
         if records_in_full_files != progress.records_in_full_files {
-            let (audit, known) = (self.audit.clone(), progress.records_in_full_files);
+            let audit = self.audit.clone();
+            let known = progress.records_in_full_files;
             let is_new = move |file: &FullFile| file.records().is_some_and(|it| it.end > known);
             let list = move || {
                 audit

@@ -98,10 +98,8 @@ impl AuditFiles {
             .filter(|_| self.retention != Retention::default())
         {
             let archive = AuditArchive::new(archive, self.region.clone());
-            let (copies, members) = (
-                self.copies.clone(),
-                self.group.member_ids().into_iter().collect(),
-            );
+            let copies = self.copies.clone();
+            let members = self.group.member_ids().into_iter().collect();
             for file in blocking(move || copies.orphaned_files(&members, now)).await?? {
                 if !archived.contains(&file) {
                     archive.store_orphan(file.0.clone()).await?;

@@ -208,7 +208,8 @@ mod tests {
 
     #[test]
     fn segments_from_before_a_rollback_do_not_count_for_the_records_after_it() {
-        let (before, after) = (b"a\nb\nc\nd\n", b"a\nX\nY\n");
+        let before = b"a\nb\nc\nd\n";
+        let after = b"a\nX\nY\n";
         let listed = [0..2, 2..4, 4..8, 0..6].map(|range| segment("", before, range));
         let chain = |text: &[u8]| {
             let chain = matching_chain(listed.to_vec(), &mut Cursor::new(text), text.len() as u64);
@@ -222,7 +223,9 @@ mod tests {
         let growths: [fn(u64) -> u64; 4] =
             [|_| 700, |n| n, |n| 1 + n * n % 9_973, |n| 1 << (n % 14)];
         for growth in growths {
-            let (mut chain, mut length_bytes, mut written_bytes) = (Vec::new(), 0, 0);
+            let mut chain = Vec::new();
+            let mut length_bytes = 0;
+            let mut written_bytes = 0;
             for round in 1..20_000 {
                 length_bytes += growth(round);
                 chain.truncate(segments_to_keep(&chain, length_bytes));

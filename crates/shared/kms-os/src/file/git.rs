@@ -73,7 +73,8 @@ mod tests {
     #[test]
     fn a_secret_among_the_files_of_a_user_is_listed_once_and_only_in_a_work_tree() {
         let temp = tempfile::tempdir().unwrap();
-        let (repository, elsewhere) = (temp.path().join("repository"), temp.path().join("other"));
+        let repository = temp.path().join("repository");
+        let elsewhere = temp.path().join("other");
         fs::create_dir_all(repository.join(".git")).unwrap();
         fs::write(repository.join(GITIGNORE), "target").unwrap();
         secret_dir(&repository).unwrap();
