@@ -120,8 +120,9 @@ def inject_faults(api: RequestRecorder) -> None:
         api.inject(**required)
         if optional:
             api.inject(**required, **optional)
-    api.inject(fault="disk-full", target=WITNESS)
+    # Before the disk is full: the node then exits at its next write.
     api.send("GET /v1/faults")
+    api.inject(fault="disk-full", target=WITNESS)
     api.inject(fault="disk-free", target=WITNESS)
     api.send("DELETE /v1/faults")
     for fault in ("pause", "resume", "stop", "start"):
