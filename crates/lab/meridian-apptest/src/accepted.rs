@@ -1,7 +1,7 @@
 //! Decides which findings fail a test: by their impact, their name, or a file of accepted ones.
 
 use clap::ValueEnum;
-use kms_client::CallError;
+use kms_client::{CallError, KeyDescription};
 use kms_os::{
     error::{FileError, io_error},
     file::{read_text_file, write_output},
@@ -15,7 +15,7 @@ use wildmatch::WildMatch;
 
 use crate::{
     keys::Keys,
-    trace::{Call, text},
+    trace::Call,
     weakness::{Impact, Observation, Weakness},
 };
 
@@ -146,9 +146,9 @@ impl KeyLabels {
             };
             let root = keys.client(region, [&account.to_string(), SECRET_ACCESS_KEY, ""]);
             match root.call("DescribeKey", &json!({ "KeyId": name })).await {
-                Ok(found) => self
-                    .0
-                    .extend(text(&found, "/KeyMetadata/KeyId").zip(Some(name.clone()))),
+                Ok(KeyDescription { metadata, .. }) => {
+                    self.0.insert(metadata.key_id, name.clone());
+                }
                 // The root user need not have access to a key.
                 Err(CallError::Refused { .. }) => {}
                 Err(error) => return Err(error),

@@ -29,7 +29,8 @@ impl Cost {
         for call in calls {
             *cost.calls.entry(call.operation.clone()).or_default() += 1;
             let key = keys.iter().find(|key| Some(&key.arn) == call.key.as_ref());
-            cents_per_10k_runs += cents_per_10k(call, key.map_or("", |key| key.member("KeySpec")));
+            let spec = key.and_then(|key| key.metadata.key_spec.as_deref());
+            cents_per_10k_runs += cents_per_10k(call, spec.unwrap_or("SYMMETRIC_DEFAULT"));
         }
         // A hundred times the runs, and a hundred cents to the dollar.
         cost.usd_per_million_runs = cents_per_10k_runs as f64;

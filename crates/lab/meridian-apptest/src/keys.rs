@@ -1,6 +1,9 @@
 //! Looks at the program's keys and changes them, as the root user of each key's account.
 
-use kms_client::{AwsEnvironment, CallError, Client, Credentials, Endpoint, service::KMS};
+use kms_client::{
+    AwsEnvironment, CallError, Client, Credentials, Endpoint, KeyDescription, KeyMetadata,
+    service::KMS,
+};
 use kms_types::{KeyArn, Region};
 use meridian_local::credentials::SECRET_ACCESS_KEY;
 use meridian_services::fixing_tags::FIXING_TAGS;
@@ -23,44 +26,32 @@ pub(crate) struct Keys(pub(crate) Endpoint);
 /// The metadata of a key.
 pub(crate) struct Key {
     pub(crate) arn: KeyArn,
-    metadata: Value,
+    pub(crate) metadata: KeyMetadata,
 }
 
 impl Key {
     pub(crate) fn is_multi_region(&self) -> bool {
-        self.metadata.get("MultiRegion") == Some(&Value::Bool(true))
-    }
-
-    pub(crate) fn member(&self, name: &str) -> &str {
-        self.metadata
-            .get(name)
-            .and_then(Value::as_str)
-            .unwrap_or_default()
+        self.metadata.multi_region_configuration.is_some()
     }
 
     /// Returns the key's ARNs in all its Regions, the primary first.
     pub(crate) fn copies(&self) -> Vec<KeyArn> {
-        let Some(all) = self.metadata.get("MultiRegionConfiguration") else {
+        if !self.is_multi_region() {
             return vec![self.arn.clone()];
-        };
-        let copies = all
-            .get("PrimaryKey")
-            .into_iter()
-            .chain(items(all, "ReplicaKeys"));
-        copies
-            .filter_map(|copy| text(copy, "/Arn")?.parse().ok())
-            .collect()
+        }
+        let copies = self.metadata.members();
+        copies.filter_map(|copy| copy.arn.parse().ok()).collect()
     }
 
     fn is_customer_managed(&self) -> bool {
-        self.member("KeyManager") == "CUSTOMER"
+        self.metadata.key_manager.as_deref() == Some("CUSTOMER")
     }
 
     /// Returns `true` for a key that can be rotated, or be replaced by a new one of its kind.
     fn is_plain_symmetric(&self) -> bool {
         self.is_customer_managed()
-            && self.member("KeySpec") == "SYMMETRIC_DEFAULT"
-            && self.member("Origin") == "AWS_KMS"
+            && self.metadata.key_spec.as_deref() == Some("SYMMETRIC_DEFAULT")
+            && self.metadata.origin.as_deref() == Some("AWS_KMS")
     }
 }
 
@@ -79,6 +70,11 @@ impl Keys {
         )
     }
 
+    fn root_of(&self, key: &KeyArn) -> Client {
+        let account = key.account.to_string();
+        self.client(&key.region, [&account, SECRET_ACCESS_KEY, ""])
+    }
+
     /// Calls an operation in the Region and the account of `key`.
     pub(crate) async fn call(
         &self,
@@ -86,11 +82,7 @@ impl Keys {
         operation: &str,
         input: Value,
     ) -> Result<Value, CallError> {
-        let root = self.client(
-            &key.region,
-            [&key.account.to_string(), SECRET_ACCESS_KEY, ""],
-        );
-        root.attempt(operation, &input).await
+        self.root_of(key).attempt(operation, &input).await
     }
 
     /// Calls an operation whose only parameter is the key.
@@ -101,18 +93,15 @@ impl Keys {
 
     /// Looks up `name` in the Region and the account of `near`. Returns `None` if it is not there.
     pub(crate) async fn find(&self, near: &KeyArn, name: &str) -> Result<Option<Key>, CallError> {
-        let output = match self
-            .call(near, "DescribeKey", json!({ "KeyId": name }))
-            .await
-        {
-            Err(CallError::Refused { code, .. }) if code == "NotFoundException" => return Ok(None),
-            output => output?,
-        };
-        let arn = text(&output, "/KeyMetadata/Arn").and_then(|arn| arn.parse().ok());
-        let metadata = output.get("KeyMetadata").cloned();
-        Ok(arn
-            .zip(metadata)
-            .map(|(arn, metadata)| Key { arn, metadata }))
+        let input = json!({ "KeyId": name });
+        match self.root_of(near).attempt("DescribeKey", &input).await {
+            Ok(KeyDescription { metadata, .. }) => {
+                let arn = metadata.arn.parse::<KeyArn>().ok();
+                Ok(arn.map(|arn| Key { arn, metadata }))
+            }
+            Err(CallError::Refused { code, .. }) if code == "NotFoundException" => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     pub(crate) async fn describe(&self, arn: &KeyArn) -> Result<Option<Key>, CallError> {
@@ -174,7 +163,7 @@ impl Keys {
             if self
                 .describe(arn)
                 .await?
-                .is_some_and(|key| key.member("KeyState") == "Disabled")
+                .is_some_and(|key| key.metadata.key_state == "Disabled")
             {
                 self.call_on(arn, "EnableKey").await?;
             }
@@ -186,8 +175,8 @@ impl Keys {
         let copies = key.copies();
         self.call_on(copies.first().unwrap_or(&key.arn), "RotateKeyOnDemand")
             .await?;
-        let material = "CurrentKeyMaterialId";
-        let is_rotated = |now: &Key| now.member(material) != key.member(material);
+        let material = &key.metadata.current_key_material_id;
+        let is_rotated = |now: &Key| now.metadata.current_key_material_id != *material;
         self.wait_until(&copies, "a key is rotated", is_rotated)
             .await
     }
@@ -212,23 +201,18 @@ impl Keys {
             let created = match &primary {
                 None => {
                     set("MultiRegion", old.is_multi_region().into());
-                    text(
-                        &self.call(&copy, "CreateKey", input).await?,
-                        "/KeyMetadata/Arn",
-                    )
+                    self.call(&copy, "CreateKey", input).await?
                 }
                 Some(primary) => {
                     set("KeyId", primary.to_string().into());
                     set("ReplicaRegion", copy.region.as_str().into());
-                    text(
-                        &self.call(primary, "ReplicateKey", input).await?,
-                        "/ReplicaKeyMetadata/Arn",
-                    )
+                    self.call(primary, "ReplicateKey", input).await?
                 }
             };
-            let new = created.and_then(|arn| arn.parse::<KeyArn>().ok());
+            let created = KeyMetadata::parse(&created).ok();
+            let new = created.and_then(|key| key.arn.parse::<KeyArn>().ok());
             let new = new.ok_or(Error::NoArn("CreateKey or ReplicateKey"))?;
-            let is_enabled = |key: &Key| key.member("KeyState") == "Enabled";
+            let is_enabled = |key: &Key| key.metadata.key_state == "Enabled";
             self.wait_until(
                 std::slice::from_ref(&new),
                 "a new key is enabled",
@@ -263,7 +247,8 @@ impl Keys {
     }
 
     async fn wait_for_copies(&self, key: &Key) -> Result<(), Error> {
-        let is_settled = |key: &Key| !matches!(key.member("KeyState"), "Creating" | "Updating");
+        let is_settled =
+            |key: &Key| !matches!(key.metadata.key_state.as_str(), "Creating" | "Updating");
         match self
             .wait_until(&key.copies(), "a replica is created", is_settled)
             .await

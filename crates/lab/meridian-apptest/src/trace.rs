@@ -1,6 +1,7 @@
 //! The KMS requests of one run.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use kms_client::KeyMetadata;
 use kms_types::{KeyArn, Region};
 use meridian_local::key_use::{self, KeyRequest};
 use serde_json::Value;
@@ -100,10 +101,14 @@ impl Call {
 
     /// Takes what KMS has done from a successful response.
     pub(crate) fn note_result(&mut self, output: &Value) {
-        let key = text(output, "/KeyId").or_else(|| text(output, "/KeyMetadata/Arn"));
+        let metadata = match self.operation.as_str() {
+            "CreateKey" | "DescribeKey" => KeyMetadata::parse(output).ok(),
+            _ => None,
+        };
+        let key = text(output, "/KeyId").or_else(|| Some(metadata.as_ref()?.arn.clone()));
         self.key = key.and_then(|arn| arn.parse().ok());
         self.created = match self.operation.as_str() {
-            "CreateKey" => text(output, "/KeyMetadata/KeyId"),
+            "CreateKey" => metadata.map(|key| key.key_id),
             "CreateGrant" if !self.is_by_service() => text(output, "/GrantId"),
             _ => None,
         };

@@ -3,7 +3,7 @@
 
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
-use kms_client::{KmsClient, Pager};
+use kms_client::{KeyMetadata, KmsClient, Pager};
 use kms_os::say;
 use kms_types::Region;
 use meridian_local::{
@@ -203,7 +203,7 @@ async fn call(kms: &KmsClient, operation: &str, body: Value) -> Result<Value, Er
 /// A new key, and something sealed under it.
 async fn new_key(kms: &KmsClient) -> Result<(String, String), Error> {
     let made = call(kms, "CreateKey", json!({})).await?;
-    let key = text(&made, "/KeyMetadata/KeyId")?;
+    let key = KeyMetadata::parse(&made).map_err(error::broken)?.key_id;
     let sealed = seal(kms, &key).await?;
     Ok((key, sealed))
 }

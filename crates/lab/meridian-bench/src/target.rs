@@ -1,6 +1,7 @@
 //! A server that is measured, and a key of its own there.
 
 use http::{Uri, uri::Scheme};
+use kms_client::KeyMetadata;
 use kms_types::Region;
 use serde_json::{Value, json};
 use std::{net::SocketAddr, time::Duration};
@@ -26,7 +27,7 @@ impl Target {
     pub(super) async fn new(nodes: Vec<SocketAddr>, region: &Region) -> Result<Self, Error> {
         let first = *nodes.first().ok_or(Error::NoLeader(region.clone()))?;
         let created = call(first, region, "CreateKey", json!({})).await?;
-        let key = text(&created, "/KeyMetadata/KeyId")?;
+        let key = KeyMetadata::parse(&created).map_err(broken)?.key_id;
         let sealed = call(first, region, "Encrypt", encrypt(&key)).await?;
         Ok(Self {
             first,

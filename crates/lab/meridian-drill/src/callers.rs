@@ -1,9 +1,9 @@
 //! The drill's API clients, one per data Region. Counts every failed call and every repetition.
 
-use kms_client::{CallFailure, Client, KmsClient};
+use kms_client::{CallFailure, Client, KeyMetadata, KmsClient};
 use kms_types::Region;
 use meridian_local::client::{client, is_transient};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -101,6 +101,16 @@ impl Callers {
                 .failed_call(region, &format!("{operation} {}", error.code));
         }
         result
+    }
+
+    /// Calls DescribeKey once.
+    pub async fn describe_key(
+        &self,
+        region: &Region,
+        key: &str,
+    ) -> Result<KeyMetadata, CallFailure> {
+        let response = self.once(region, "DescribeKey", json!({ "KeyId": key }));
+        Ok(KeyMetadata::parse(&response.await?)?)
     }
 
     /// Calls until an answer that is not transient, for as long as `patience`.

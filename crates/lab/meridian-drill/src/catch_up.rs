@@ -10,10 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{
-    callers::{Callers, text},
-    keys::DrillKey,
-};
+use crate::{callers::Callers, keys::DrillKey};
 
 const POLL: Duration = Duration::from_millis(200);
 /// Used by nobody else, so that it shows whose change it was.
@@ -123,21 +120,12 @@ async fn is_replica_of(
     primary: &Region,
     key: &DrillKey,
 ) -> bool {
-    let Ok(answer) = callers
-        .once(region, "DescribeKey", json!({ "KeyId": key.id }))
-        .await
-    else {
-        return false;
-    };
-    let member = |pointer: &str| {
-        text(
-            &answer,
-            &format!("/KeyMetadata/MultiRegionConfiguration/{pointer}"),
-        )
-        .map(str::to_owned)
-    };
-    member("MultiRegionKeyType").as_deref() == Some("REPLICA")
-        && member("PrimaryKey/Region").as_deref() == Some(primary.as_str())
+    let described = callers.describe_key(region, &key.id).await.ok();
+    let regions = described.and_then(|key| key.multi_region_configuration);
+    regions.is_some_and(|regions| {
+        regions.multi_region_key_type.as_deref() == Some("REPLICA")
+            && regions.primary_key.region == primary.as_str()
+    })
 }
 
 /// What one Region shows of a key that all members must agree on.
@@ -163,15 +151,11 @@ pub fn describe(view: Option<&Shared>) -> String {
 
 /// What `region` shows of `key`, if it answers.
 pub async fn shared(callers: &Callers, region: &Region, key: &DrillKey) -> Option<Shared> {
-    let answer = callers
-        .once(region, "DescribeKey", json!({ "KeyId": key.id }))
-        .await
-        .ok()?;
-    let member = |pointer: &str| text(&answer, pointer).unwrap_or("nothing").to_owned();
+    let key = callers.describe_key(region, &key.id).await.ok()?;
     Some(Shared {
-        state: member("/KeyMetadata/KeyState"),
-        material: member("/KeyMetadata/CurrentKeyMaterialId"),
-        primary: member("/KeyMetadata/MultiRegionConfiguration/PrimaryKey/Region"),
+        primary: key.primary_region().unwrap_or("nothing").to_owned(),
+        state: key.key_state,
+        material: key.current_key_material_id.unwrap_or("nothing".into()),
     })
 }
 

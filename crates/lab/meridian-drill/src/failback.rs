@@ -11,7 +11,6 @@ use meridian_local::{
     layout::{Cluster, DataDir, RegionPlan},
     operator::LocalOperator,
 };
-use serde_json::json;
 use sha2::{Digest, Sha256};
 use std::{
     cell::{Cell, RefCell},
@@ -21,7 +20,7 @@ use std::{
 };
 use tokio::time::{sleep, timeout};
 
-use crate::callers::{Callers, text};
+use crate::callers::Callers;
 
 /// Long enough for a Region that an interrupted drill has only just started.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -149,12 +148,12 @@ fn newest(mut registers: Vec<RegisterView>) -> Primaries {
 /// Goes by the description, to recognize the keys of earlier drills too.
 async fn is_drill_key(callers: &Callers, regions: &[Region], key: &str) -> bool {
     // A replica starts without a description, so any Region may be the one that has it.
-    let describe = |region| callers.once(region, "DescribeKey", json!({ "KeyId": key }));
+    let describe = |region| callers.describe_key(region, key);
     let responses = join_all(regions.iter().map(describe)).await;
     responses
         .iter()
         .flatten()
-        .filter_map(|it| text(it, "/KeyMetadata/Description"))
+        .filter_map(|key| key.description.as_deref())
         .any(|it| it == "drill" || it.starts_with("drill change "))
 }
 

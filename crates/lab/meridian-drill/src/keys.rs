@@ -1,7 +1,7 @@
 //! The keys that a drill makes, and what is known of them: who holds them, and who is their
 //! primary.
 
-use kms_client::CallFailure;
+use kms_client::{CallFailure, KeyMetadata};
 use kms_types::Region;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -12,7 +12,7 @@ use std::{
 };
 
 use crate::{
-    callers::{Callers, text},
+    callers::Callers,
     error::{Error, KeyError},
 };
 
@@ -174,13 +174,13 @@ async fn create(
         .persist(region, "CreateKey", body, SETUP_PATIENCE)
         .await
         .map_err(|error| failed("CreateKey", region, error))?;
-    let id = text(&answer, "/KeyMetadata/KeyId").map(str::to_owned);
-    let account = text(&answer, "/KeyMetadata/AWSAccountId").map(str::to_owned);
+    let key = KeyMetadata::parse(&answer).ok();
+    let ids = key.and_then(|key| Some((key.key_id, key.account_id?)));
     let none = || KeyError::NoId {
         region: region.clone(),
         answer,
     };
-    Ok(id.zip(account).ok_or_else(none)?)
+    Ok(ids.ok_or_else(none)?)
 }
 
 /// Replicates the key and waits until it can be used there.
@@ -220,17 +220,12 @@ async fn enabled(
 ) -> Result<(), Error> {
     let until = Instant::now() + within;
     loop {
-        let answer = callers
-            .once(region, "DescribeKey", json!({ "KeyId": id }))
-            .await;
-        if answer
-            .as_ref()
-            .is_ok_and(|answer| text(answer, "/KeyMetadata/KeyState") == Some("Enabled"))
-        {
+        let answer = callers.describe_key(region, id).await;
+        if answer.as_ref().is_ok_and(|key| key.key_state == "Enabled") {
             return Ok(());
         }
         if Instant::now() > until {
-            let seen = answer.map_or_else(|error| error.to_string(), |answer| answer.to_string());
+            let seen = answer.map_or_else(|error| error.to_string(), |key| key.key_state);
             let late = KeyError::NotEnabled {
                 key: id.to_owned(),
                 region: region.clone(),

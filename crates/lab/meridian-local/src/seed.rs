@@ -213,20 +213,17 @@ impl SeedKey {
             error,
         };
         let kms = client_as(key_id, &cluster.endpoint(), &region, CALL_TIMEOUT);
-        let known = kms.call("DescribeKey", json!({ "KeyId": name })).await;
+        let known = kms.describe_key(&name).await;
         let is_new = known.is_err();
         let metadata = match known {
             Ok(known) => known,
-            Err(error) if error.code == "NotFoundException" => kms
-                .call("CreateKey", self.request())
-                .await
-                .map_err(failed)?,
+            Err(error) if error.code == "NotFoundException" => {
+                kms.create_key(self.request()).await.map_err(failed)?
+            }
             Err(error) => return Err(failed(error).into()),
         };
-        let id = metadata.pointer("/KeyMetadata/KeyId");
-        let id = id.and_then(Value::as_str).unwrap_or_default();
-        let state = metadata.pointer("/KeyMetadata/KeyState");
-        let state = state.and_then(Value::as_str).unwrap_or_default();
+        let id = metadata.key_id.as_str();
+        let state = metadata.key_state.as_str();
         // The record comes last, so without it an earlier start was cut short before the import.
         let is_new = is_new || state == "PendingImport" && !record_path(dir, &region, id).exists();
         if is_new {
@@ -416,8 +413,8 @@ fn allow_existing(called: Called) -> Result<(), kms_client::CallFailure> {
 }
 
 async fn warn_of_other_target(kms: &KmsClient, region: &Region, alias: &str, id: &str) {
-    match kms.call("DescribeKey", json!({ "KeyId": alias })).await {
-        Ok(key) if key.pointer("/KeyMetadata/KeyId") == Some(&id.into()) => {}
+    match kms.describe_key(alias).await {
+        Ok(key) if key.key_id == id => {}
         Ok(_) => kms_os::say_err!(
             "meridian: `{alias}` in {region} names another key than {id}; {REMEDY}"
         ),
@@ -429,13 +426,9 @@ async fn enabled(kms: &KmsClient, id: &str) -> Result<(), kms_client::CallFailur
     let waits = async {
         loop {
             // Not found until the Region has the key's record.
-            let known = kms.call("DescribeKey", json!({ "KeyId": id })).await;
-            if known.is_ok_and(|known| {
-                // Since an earlier start, the user may have disabled it.
-                known
-                    .pointer("/KeyMetadata/KeyState")
-                    .is_some_and(|it| it != "Creating")
-            }) {
+            let known = kms.describe_key(id).await;
+            // Since an earlier start, the user may have disabled it.
+            if known.is_ok_and(|key| key.key_state != "Creating") {
                 return;
             }
             tokio::time::sleep(POLL).await;

@@ -4,7 +4,7 @@ use clap::Args;
 use futures::{StreamExt, future::join_all};
 use kms_audit::{Filter, Term, TermKind};
 use kms_client::{
-    AwsEnvironment, CallError, Client, Credentials, KeyRestriction, Pager, read_endpoint,
+    AwsEnvironment, CallError, Client, Credentials, KeyDescription, Pager, read_endpoint,
     service::KMS,
     sweep::{ThrottleQueue, visit},
 };
@@ -282,19 +282,19 @@ async fn list_region(client: &Client) -> Result<Vec<ListedKey>, CallError> {
         let response = queue
             .retry(|| client.attempt::<Value>("DescribeKey", &input))
             .await;
+        let key = match &response {
+            Ok(response) => KeyDescription::parse(response).map_err(|error| error.to_string()),
+            Err(error) => Err(explain(error)),
+        };
         let metadata = response.as_ref().ok().and_then(|it| it.get("KeyMetadata"));
-        let restriction = response.as_ref().ok().map(KeyRestriction::of);
-        let state = restriction
-            .as_ref()
-            .zip(metadata.map(|it| text(it, "/KeyState")));
         ListedKey {
-            effective_state: state.map(|(it, state)| it.effective_state(state).to_owned()),
-            stopped: restriction.map(|it| it.is_stopped()),
+            effective_state: key.as_ref().ok().map(|it| it.effective_state().to_owned()),
+            stopped: key.as_ref().ok().map(|it| it.restriction.is_stopped()),
             region: client.region().to_owned(),
             key_id: id.to_owned(),
             aliases: aliases.get(id).cloned().unwrap_or_default(),
             metadata: metadata.cloned().unwrap_or_default(),
-            error: response.err().map(|error| explain(&error)),
+            error: key.err(),
         }
     });
     Ok(described.collect().await)

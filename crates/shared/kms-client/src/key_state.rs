@@ -1,23 +1,12 @@
 //! A key's effective state: its `KeyState` together with Meridian's stops and bounds.
 
 use serde::Deserialize;
-use serde_json::Value;
 
 /// The `MeridianRestriction` in a response of DescribeKey. AWS sends none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct KeyRestriction(Option<String>);
 
 impl KeyRestriction {
-    /// Reads it from a whole response.
-    pub fn of(response: &Value) -> Self {
-        Self(
-            response
-                .get("MeridianRestriction")
-                .and_then(Value::as_str)
-                .map(str::to_owned),
-        )
-    }
-
     /// Returns whether the key is stopped, whatever its `KeyState`.
     pub fn is_stopped(&self) -> bool {
         self.0.as_deref() == Some("Stopped")

@@ -11,6 +11,7 @@ mod endpoint;
 mod environment;
 mod error;
 mod failover;
+mod key_metadata;
 mod key_state;
 mod pages;
 mod profiles;
@@ -29,6 +30,9 @@ pub use endpoint::{Endpoint, read_endpoint, read_text};
 pub use environment::AwsEnvironment;
 pub use error::ClientError;
 pub use failover::{Failover, Scope, Unavailable, UnusableKey};
+pub use key_metadata::{
+    InvalidKeyMetadata, KeyDescription, KeyMetadata, MultiRegionConfiguration, RegionalKey,
+};
 pub use key_state::KeyRestriction;
 pub use pages::Pager;
 pub use response::Response;

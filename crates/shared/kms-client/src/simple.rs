@@ -3,10 +3,12 @@
 
 use kms_os::{error::explain, system::Clock};
 use kms_types::Region;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::{io, time::Duration};
 
-use crate::{AwsEnvironment, CallError, Client, Credentials, service::KMS};
+use crate::{
+    AwsEnvironment, CallError, Client, Credentials, InvalidKeyMetadata, KeyMetadata, service::KMS,
+};
 
 /// A [`CallError`] as a status, a code and a message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -14,7 +16,7 @@ use crate::{AwsEnvironment, CallError, Client, Credentials, service::KMS};
 pub struct CallFailure {
     /// The HTTP status; 0 without a response, in which case the outcome of a change is unknown.
     pub status: u16,
-    /// The AWS error code, or `ConnectionError`, `Timeout` or `InvalidRequest`.
+    /// The AWS error code, or `ConnectionError`, `Timeout`, `InvalidRequest` or `InvalidResponse`.
     pub code: String,
     /// The message of the service or of the transport.
     pub message: String,
@@ -39,6 +41,16 @@ impl From<CallError> for CallFailure {
             status,
             code,
             message,
+        }
+    }
+}
+
+impl From<InvalidKeyMetadata> for CallFailure {
+    fn from(error: InvalidKeyMetadata) -> Self {
+        Self {
+            status: 200,
+            code: "InvalidResponse".into(),
+            message: error.to_string(),
         }
     }
 }
@@ -91,5 +103,16 @@ impl KmsClient {
     pub async fn call(&self, operation: &str, input: Value) -> Result<Value, CallFailure> {
         let client = self.client.as_ref().map_err(CallFailure::clone)?;
         Ok(client.call_once(operation, &input, self.timeout).await?)
+    }
+
+    /// Calls DescribeKey with a key id, an alias or an ARN.
+    pub async fn describe_key(&self, key: &str) -> Result<KeyMetadata, CallFailure> {
+        let response = self.call("DescribeKey", json!({ "KeyId": key })).await?;
+        Ok(KeyMetadata::parse(&response)?)
+    }
+
+    /// Calls CreateKey.
+    pub async fn create_key(&self, input: Value) -> Result<KeyMetadata, CallFailure> {
+        Ok(KeyMetadata::parse(&self.call("CreateKey", input).await?)?)
     }
 }

@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use kms_client::Scope;
+use kms_client::{KeyMetadata, Scope};
 use kms_crypto::ciphertext::Header;
 use kms_types::{Operation, Region, UsageOperation};
 use serde_json::{Map, Value};
@@ -58,14 +58,13 @@ impl UsedKey {
     }
 
     /// Returns the ARN that a successful response gives for this key.
-    pub(crate) fn arn_in<'a>(&self, response: &'a Value) -> Option<&'a str> {
-        let arn = match self.member {
-            "SourceKeyId" => response.get("SourceKeyId"),
-            _ => response
-                .get("KeyId")
-                .or(response.pointer("/KeyMetadata/Arn")),
+    pub(crate) fn arn_in(&self, response: &Value) -> Option<String> {
+        let arn = match (self.member, response.get("KeyId")) {
+            ("SourceKeyId", _) => response.get("SourceKeyId")?,
+            (_, Some(arn)) => arn,
+            (_, None) => return Some(KeyMetadata::parse(response).ok()?.arn),
         };
-        arn?.as_str()
+        arn.as_str().map(str::to_owned)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Sends a request to a fallback Region, where its aliases may be missing or name other keys.
 
 use bytes::Bytes;
-use kms_client::Response;
+use kms_client::{KeyMetadata, Response};
 use kms_types::{Operation, Region};
 use serde_json::{Value, json};
 use std::io;
@@ -121,13 +121,12 @@ impl<T: Transport> Fallback<'_, T> {
             .transport
             .send(self.region, operation, request.into())
             .await?;
-        let body = parse(&response);
-        let refused = response.error_arn();
-        let arn = body.pointer("/KeyMetadata/Arn").and_then(Value::as_str);
-        if let (None, Some(arn)) = (account_of(alias), arn.or(refused.as_deref())) {
+        let key = KeyMetadata::parse(&parse(&response)).ok();
+        let arn = key.map(|key| key.arn).or_else(|| response.error_arn());
+        if let (None, Some(arn)) = (account_of(alias), arn) {
             self.intended
                 .aliases()
-                .learn_account(&self.call.caller, arn);
+                .learn_account(&self.call.caller, &arn);
         }
         Ok(response)
     }
@@ -146,25 +145,16 @@ fn not_described(alias: &str, response: &Response) -> FallbackError {
 
 /// Returns the id of a described key if its primary or one of its replicas is in `region`.
 fn key_with_member(described: &Response, region: &Region) -> Option<String> {
-    let body = parse(described);
-    let regions = body.pointer("/KeyMetadata/MultiRegionConfiguration")?;
-    let replicas = regions.get("ReplicaKeys").and_then(Value::as_array);
-    let mut members = replicas
-        .into_iter()
-        .flatten()
-        .chain(regions.get("PrimaryKey"));
-    let member = members.find(|key| {
-        key.get("Region")
-            .is_some_and(|name| name == region.as_str())
-    })?;
-    Some(key_id(member.get("Arn")?.as_str()?).to_owned())
+    let key = KeyMetadata::parse(&parse(described)).ok()?;
+    let member = key.members().find(|key| key.region == region.as_str())?;
+    Some(key_id(&member.arn).to_owned())
 }
 
 fn used_expected_keys(usage: &KeyUsage, response: &Response) -> bool {
     let body = parse(response);
     usage.keys.iter().all(|key| {
         key.arn_in(&body).is_some_and(|arn| {
-            is_multi_region(arn) && key.id.as_ref().is_none_or(|id| id == key_id(arn))
+            is_multi_region(&arn) && key.id.as_ref().is_none_or(|id| id == key_id(&arn))
         })
     })
 }

@@ -34,9 +34,9 @@ pub(crate) fn learn_from_usage(
                 continue;
             };
             if account_of(alias).is_none() {
-                aliases.learn_account(caller, arn);
+                aliases.learn_account(caller, &arn);
             }
-            aliases.learn(caller, alias, AliasTarget::Key(arn.to_owned()), sent);
+            aliases.learn(caller, alias, AliasTarget::Key(arn), sent);
         }
         return;
     };

@@ -2,7 +2,7 @@
 //! call is signed, authorized and recorded; none is tried twice.
 
 use kms_client::{
-    AwsEnvironment, CallError, Client, ClientError, Credentials, Endpoint, Service,
+    AwsEnvironment, CallError, Client, ClientError, Credentials, Endpoint, KeyMetadata, Service,
     service::{CLOUDTRAIL, IAM, KMS, STS},
 };
 use kms_os::{error::explain, system::Clock};
@@ -174,6 +174,14 @@ impl Caller {
             },
         })
     }
+}
+
+/// Parses a response of DescribeKey or CreateKey.
+pub(crate) fn key_metadata(response: Value) -> Result<KeyMetadata, Refusal> {
+    KeyMetadata::parse(&response).map_err(|error| Refusal {
+        code: "InvalidResponse".into(),
+        message: error.to_string(),
+    })
 }
 
 /// How to ask for `inline policy NAME of user OWNER`.

@@ -3,6 +3,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures::future::join_all;
+use kms_client::KeyMetadata;
 use kms_types::Region;
 use serde_json::{Value, json};
 use std::{
@@ -11,7 +12,7 @@ use std::{
 };
 
 use crate::{
-    caller::{Caller, Refusal},
+    caller::{Caller, Refusal, key_metadata},
     key_call,
 };
 
@@ -223,7 +224,7 @@ pub(crate) async fn key(caller: &Caller, regions: &[Region]) -> Result<String, R
     let asked = regions.iter().map(async |region| {
         let body = json!({ "KeyId": ALIAS });
         let answer = caller.kms_within(LIMIT, region, "DescribeKey", body).await;
-        (region, answer)
+        (region, answer.and_then(key_metadata))
     });
     let answers = join_all(asked).await;
     let mut known = None;
@@ -231,7 +232,7 @@ pub(crate) async fn key(caller: &Caller, regions: &[Region]) -> Result<String, R
     let mut refused = None;
     for (region, answer) in answers {
         match answer {
-            Ok(answer) => known = known.or(answer.get("KeyMetadata").cloned()),
+            Ok(metadata) => known = known.or(Some(metadata)),
             Err(refusal) if refusal.code == "NotFoundException" => without.push(region),
             Err(refusal) => refused = Some(refusal),
         }
@@ -243,13 +244,12 @@ pub(crate) async fn key(caller: &Caller, regions: &[Region]) -> Result<String, R
         (None, Some(region), None) => create(caller, region).await?,
         (None, None, None) => return Err(nowhere()),
     };
-    let key = text_of(&metadata, "KeyId");
     // One after the other: a key takes one change at a time. Where it fails, the next beat finds no
     // key, and it is tried again.
     for region in without {
         let _ = replicate(caller, &metadata, region).await;
     }
-    Ok(key)
+    Ok(metadata.key_id)
 }
 
 fn nowhere() -> Refusal {
@@ -259,18 +259,20 @@ fn nowhere() -> Refusal {
     }
 }
 
-async fn create(caller: &Caller, region: &Region) -> Result<Value, Refusal> {
+async fn create(caller: &Caller, region: &Region) -> Result<KeyMetadata, Refusal> {
     let body = json!({ "MultiRegion": true, "Description": DESCRIPTION });
-    let answer = caller.kms(region, "CreateKey", body).await?;
-    Ok(answer.get("KeyMetadata").cloned().unwrap_or_default())
+    key_metadata(caller.kms(region, "CreateKey", body).await?)
 }
 
 /// The name comes last: a Region that has it has the key.
-async fn replicate(caller: &Caller, metadata: &Value, region: &Region) -> Result<(), Refusal> {
-    let key = text_of(metadata, "KeyId");
+async fn replicate(
+    caller: &Caller,
+    metadata: &KeyMetadata,
+    region: &Region,
+) -> Result<(), Refusal> {
+    let key = &metadata.key_id;
     let primary = metadata
-        .pointer("/MultiRegionConfiguration/PrimaryKey/Region")
-        .and_then(Value::as_str)
+        .primary_region()
         .and_then(|name| name.parse::<Region>().ok());
     if let Some(primary) = primary.filter(|primary| primary != region) {
         let body =
@@ -281,7 +283,7 @@ async fn replicate(caller: &Caller, metadata: &Value, region: &Region) -> Result
             _ => {}
         }
     }
-    key_call::name(caller, region, &key, ALIAS).await
+    key_call::name(caller, region, key, ALIAS).await
 }
 
 fn text_of(answer: &Value, name: &str) -> String {

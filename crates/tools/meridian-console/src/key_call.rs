@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use std::time::Duration;
 
 use crate::{
-    caller::{Caller, Refusal},
+    caller::{Caller, Refusal, key_metadata},
     form::Form,
     pages::layout::Note,
 };
@@ -216,12 +216,11 @@ async fn create(caller: &Caller, region: &Region, form: &Form) -> Done {
         body.insert("Description".into(), json!(description));
     }
     let command = command("CreateKey", region, &body);
-    let answer = match caller.kms(region, "CreateKey", body).await {
-        Ok(answer) => answer,
+    let created = caller.kms(region, "CreateKey", body).await;
+    let id = match created.and_then(key_metadata) {
+        Ok(key) => key.key_id,
         Err(refusal) => return refused(Some(command), refusal.to_string()),
     };
-    let id = answer.pointer("/KeyMetadata/KeyId").and_then(Value::as_str);
-    let id = id.unwrap_or_default().to_owned();
     let alias = form
         .get("Alias")
         .map(|name| format!("alias/{}", name.trim_start_matches("alias/")));
@@ -271,8 +270,8 @@ pub(crate) async fn name(
         let state = caller
             .kms(region, "DescribeKey", json!({ "KeyId": key }))
             .await;
-        match state {
-            Ok(answer) if answer.pointer("/KeyMetadata/KeyState") == Some(&json!("Creating")) => {}
+        match state.and_then(key_metadata) {
+            Ok(metadata) if metadata.key_state == "Creating" => {}
             Err(refusal) if refusal.code == "NotFoundException" => last = Err(refusal),
             Err(refusal) => return Err(refusal),
             Ok(_) => {

@@ -2,7 +2,7 @@
 //! was last seen with.
 
 use futures::{StreamExt, future::join_all, stream};
-use kms_client::{KeyRestriction, Pager};
+use kms_client::{KeyDescription, KeyRestriction, MultiRegionConfiguration, Pager};
 use kms_types::Region;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -52,7 +52,7 @@ pub(crate) struct Place {
     pub(crate) deletion_date: Option<f64>,
     pub(crate) pending_deletion_window_in_days: Option<u64>,
     pub(crate) current_key_material_id: Option<String>,
-    pub(crate) multi_region_configuration: Option<Configuration>,
+    pub(crate) multi_region_configuration: Option<MultiRegionConfiguration>,
     /// The key has been listed but not yet described, so only its id and ARN are known.
     #[serde(skip)]
     pub(crate) is_loading: bool,
@@ -64,22 +64,6 @@ impl Place {
     pub(crate) fn effective_state(&self) -> &str {
         self.restriction.effective_state(&self.key_state)
     }
-}
-
-/// Where a multi-Region key is.
-#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct Configuration {
-    pub(crate) primary_key: Member,
-    #[serde(default)]
-    pub(crate) replica_keys: Vec<Member>,
-}
-
-/// A multi-Region key in one Region.
-#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct Member {
-    pub(crate) region: String,
 }
 
 /// All keys by their ids.
@@ -416,24 +400,21 @@ async fn list(
 
 async fn describe(caller: &Caller, region: &Region, listed: Place) -> Place {
     let input = json!({ "KeyId": listed.key_id });
-    match caller.kms(region, "DescribeKey", input).await {
-        Ok(response) => read_place(&response),
-        // Pages show an empty state as "details unavailable".
-        Err(_) => Place {
-            key_id: listed.key_id,
-            arn: listed.arn,
-            ..Place::default()
-        },
-    }
+    let response = caller.kms(region, "DescribeKey", input).await.ok();
+    // Pages show an empty state as "details unavailable".
+    response.as_ref().and_then(read_place).unwrap_or(Place {
+        key_id: listed.key_id,
+        arn: listed.arn,
+        ..Place::default()
+    })
 }
 
-/// The `KeyMetadata` of an answer.
-pub(crate) fn read_place(answer: &Value) -> Place {
-    let metadata = answer.get("KeyMetadata").cloned().unwrap_or_default();
-    Place {
-        restriction: KeyRestriction::of(answer),
-        ..serde_json::from_value(metadata).unwrap_or_default()
-    }
+/// Returns `None` if the response has no valid `KeyMetadata`.
+fn read_place(response: &Value) -> Option<Place> {
+    Some(Place {
+        restriction: KeyDescription::parse(response).ok()?.restriction,
+        ..Place::deserialize(response.get("KeyMetadata")?).ok()?
+    })
 }
 
 /// Lists the grants or rotations of a key.
@@ -470,15 +451,15 @@ mod tests {
     use super::*;
 
     fn place(id: &str, replicas: &[&str]) -> Place {
-        let copy = |region: &&str| json!({ "Region": region });
+        let copy = |region: &&str| json!({ "Region": region, "Arn": "a" });
         let shared = json!({ "MultiRegionConfiguration": {
             "MultiRegionKeyType": "PRIMARY",
             "PrimaryKey": { "Region": "us-east-1", "Arn": "a" },
             "ReplicaKeys": replicas.iter().map(copy).collect::<Vec<_>>(),
-        }, "KeyId": id, "KeyState": "Enabled", "AWSAccountId": "0" });
-        let single = json!({ "KeyId": id, "KeyState": "Enabled", "CreationDate": 1.5 });
+        }, "KeyId": id, "Arn": "a", "KeyState": "Enabled", "AWSAccountId": "0" });
+        let single = json!({ "KeyId": id, "Arn": "a", "KeyState": "Enabled", "CreationDate": 1.5 });
         let metadata = if replicas.is_empty() { single } else { shared };
-        read_place(&json!({ "KeyMetadata": metadata }))
+        read_place(&json!({ "KeyMetadata": metadata })).unwrap()
     }
 
     fn listed(places: Vec<Place>) -> Listed {

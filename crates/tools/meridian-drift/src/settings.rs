@@ -1,7 +1,8 @@
 //! Reads the settings that a key has in each of its Regions.
 
 use futures::lock::Mutex;
-use kms_client::KeyRestriction;
+use kms_client::KeyDescription;
+pub(crate) use kms_client::RegionalKey;
 use kms_os::error::explain;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -23,13 +24,6 @@ pub(crate) struct MultiRegionKey {
     pub(crate) id: String,
     /// The primary key comes first.
     pub(crate) members: Vec<RegionalKey>,
-}
-
-#[derive(Clone, PartialEq, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct RegionalKey {
-    pub(crate) arn: String,
-    pub(crate) region: String,
 }
 
 /// The id of the key that each alias of a Region points to.
@@ -101,7 +95,8 @@ impl<'a> SettingsReader<'a> {
             .and_then(|rest| rest.split(':').nth(2));
         let metadata = self
             .describe(&self.api.region_or_default(of_arn.or(region))?, key)
-            .await?;
+            .await?
+            .metadata;
         let regions = metadata.multi_region_configuration;
         let regions = regions.ok_or_else(|| Error::SingleRegion(key.to_owned()))?;
         Ok(MultiRegionKey {
@@ -123,7 +118,7 @@ impl<'a> SettingsReader<'a> {
         let RegionalKey { arn, region } = key;
         let aliases = self.aliases(region).await?;
         let input = json!({"KeyId": arn, "PolicyName": "default"});
-        let (metadata, policy, tags, grants) = futures::try_join!(
+        let (described, policy, tags, grants) = futures::try_join!(
             self.describe(region, arn),
             self.api
                 .read::<PolicyResponse>(region, "GetKeyPolicy", &input),
@@ -134,7 +129,7 @@ impl<'a> SettingsReader<'a> {
         .map_err(|error| explain(&error))?;
         Ok(KeySettings {
             key: key.clone(),
-            state: metadata.key_state,
+            state: described.effective_state().to_owned(),
             policy: serde_json::from_str(&policy.policy)
                 .map_err(|error| format!("the key policy is not valid JSON: {error}"))?,
             tags: tags
@@ -161,15 +156,9 @@ impl<'a> SettingsReader<'a> {
         }
     }
 
-    async fn describe(&self, region: &str, key: &str) -> Result<KeyMetadata, Error> {
+    async fn describe(&self, region: &str, key: &str) -> Result<KeyDescription, Error> {
         let input = json!({ "KeyId": key });
-        let response: DescribeResponse = self.api.read(region, "DescribeKey", &input).await?;
-        let mut metadata = response.key_metadata;
-        metadata.key_state = response
-            .meridian_restriction
-            .effective_state(&metadata.key_state)
-            .to_owned();
-        Ok(metadata)
+        self.api.read(region, "DescribeKey", &input).await
     }
 
     async fn aliases(&self, region: &str) -> Result<AliasTargets, String> {
@@ -193,30 +182,6 @@ impl<'a> SettingsReader<'a> {
             .insert(region.to_owned(), result.clone());
         result
     }
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct DescribeResponse {
-    key_metadata: KeyMetadata,
-    #[serde(default)]
-    meridian_restriction: KeyRestriction,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct KeyMetadata {
-    key_id: String,
-    key_state: String,
-    multi_region_configuration: Option<MultiRegionConfiguration>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct MultiRegionConfiguration {
-    primary_key: RegionalKey,
-    #[serde(default)]
-    replica_keys: Vec<RegionalKey>,
 }
 
 #[derive(Deserialize)]

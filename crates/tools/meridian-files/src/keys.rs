@@ -2,7 +2,9 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures::{StreamExt, stream::FuturesUnordered};
-use kms_client::{AwsEnvironment, CallError, Client, Credentials, retry::with_hedging, service};
+use kms_client::{
+    AwsEnvironment, CallError, Client, Credentials, KeyDescription, retry::with_hedging, service,
+};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha384};
@@ -48,18 +50,6 @@ struct Answer {
     plaintext: Zeroizing<String>,
     #[serde(default)]
     ciphertext_blob: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Described {
-    key_metadata: KeyMetadata,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct KeyMetadata {
-    arn: String,
 }
 
 impl Keys {
@@ -269,10 +259,10 @@ impl Keys {
         if key.starts_with("arn:") && key.contains(":key/") {
             return Ok(key.to_owned());
         }
-        let found: Described = self
+        let found: KeyDescription = self
             .ask(key, "DescribeKey", &json!({ "KeyId": key }))
             .await?;
-        Ok(found.key_metadata.arn)
+        Ok(found.metadata.arn)
     }
 
     async fn ask<T: DeserializeOwned>(

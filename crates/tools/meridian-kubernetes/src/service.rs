@@ -1,6 +1,7 @@
 //! Answers for the API server. When it asks how the plugin is, the plugin tries.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use kms_client::KeyDescription;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -48,19 +49,6 @@ struct Look {
     at: Instant,
     /// `ok`, or what is wrong.
     health: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Described {
-    key_metadata: KeyMetadata,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct KeyMetadata {
-    key_state: String,
-    current_key_material_id: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -125,7 +113,7 @@ impl Plugin {
         let regions = &self.0.regions;
         let question = |arn: &str| json!({ "KeyId": arn });
         let found = regions.call("DescribeKey", regions.key(), question);
-        let Described { key_metadata: key } = found.await.map_err(|error| said(&error))?;
+        let KeyDescription { metadata: key, .. } = found.await.map_err(|error| said(&error))?;
         // A key stays usable while its primary Region changes.
         if !matches!(key.key_state.as_str(), "Enabled" | "Updating") {
             return Err(format!("the key is {}", key.key_state));

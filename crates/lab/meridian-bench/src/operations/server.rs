@@ -1,14 +1,17 @@
 //! The keys that a benchmark uses: one per spec and usage, in the Region and in this process.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use kms_client::KmsClient;
+use kms_client::{KeyMetadata, KmsClient};
 use kms_crypto::KeyMaterial;
 use kms_os::system::OsEntropy;
 use kms_types::{KeySpec, KeyUsage, Region};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
-use crate::{error::Error, text};
+use crate::{
+    error::{Error, broken},
+    text,
+};
 
 /// Generous: RSA keys are drawn on the way.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,7 +50,8 @@ impl Server {
             return Ok(id.clone());
         }
         let body = json!({ "KeySpec": spec.as_str(), "KeyUsage": usage.as_str() });
-        let id = text(&self.call("CreateKey", body).await?, "/KeyMetadata/KeyId")?;
+        let created = self.call("CreateKey", body).await?;
+        let id = KeyMetadata::parse(&created).map_err(broken)?.key_id;
         self.remote.insert((spec, usage), id.clone());
         Ok(id)
     }

@@ -1,7 +1,7 @@
 //! The search for changes that were acknowledged and are gone. Reads through the API like anybody
 //! else.
 
-use kms_client::CallFailure;
+use kms_client::{CallFailure, KeyMetadata};
 use kms_types::Region;
 use serde_json::{Value, json};
 use std::{
@@ -117,10 +117,11 @@ impl Changes {
                 "/RotationPeriodInDays",
             ),
             Property::Description => {
-                shown(&ask("DescribeKey", key).await?, "/KeyMetadata/Description")
+                let metadata = KeyMetadata::parse(&ask("DescribeKey", key).await?)?;
+                metadata.description.unwrap_or("nothing".into())
             }
             // The subject is the alias itself, and its value the key that it names.
-            Property::Alias => shown(&ask("DescribeKey", key).await?, "/KeyMetadata/KeyId"),
+            Property::Alias => KeyMetadata::parse(&ask("DescribeKey", key).await?)?.key_id,
             Property::Tag => tag_value(&ask("ListResourceTags", key).await?),
             Property::Policy => sid(&ask("GetKeyPolicy", key).await?),
             Property::Rotations => {

@@ -141,7 +141,7 @@ impl FakeDeployment {
 
 /// One response serves as readiness, and for CreateKey, ReplicateKey and DescribeKey.
 async fn respond_with_a_key(mut stream: BufReader<TcpStream>) -> std::io::Result<()> {
-    let key = r#"{"KeyMetadata":{"KeyId":"k","AWSAccountId":"1","KeyState":"Enabled"}}"#;
+    let key = r#"{"KeyMetadata":{"KeyId":"k","Arn":"a","AWSAccountId":"1","KeyState":"Enabled"}}"#;
     let response = format!(
         "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{key}",
         key.len()

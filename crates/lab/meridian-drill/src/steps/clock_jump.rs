@@ -4,7 +4,7 @@
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use kms_admin::admin_messages::{ClockReply, ClockRequest};
-use kms_client::CallFailure;
+use kms_client::{CallFailure, KeyMetadata};
 use kms_types::Region;
 use meridian_local::{fault::Fault, node_fault::NodeFault, operator::LocalOperator};
 use serde_json::{Value, json};
@@ -70,7 +70,8 @@ impl Context<'_> {
     /// Makes a key that only this Region holds, and gives it the shortest waiting period.
     async fn schedule_deletion(&self, region: &Region) -> Result<Scheduled, Error> {
         let answer = self.called_once(region, "CreateKey", json!({})).await?;
-        let id = text(&answer, "/KeyMetadata/KeyId").unwrap_or_default();
+        let key = KeyMetadata::parse(&answer).map_err(CallFailure::from);
+        let id = key.map_err(StepError::CallFailed)?.key_id;
         let plaintext = BASE64_STANDARD.encode(PLAINTEXT);
         let body = json!({ "KeyId": id, "Plaintext": plaintext });
         let sealed = self.called_once(region, "Encrypt", body).await?;
@@ -79,7 +80,7 @@ impl Context<'_> {
             .await?;
         let ciphertext = text(&sealed, "/CiphertextBlob").unwrap_or_default();
         Ok(Scheduled {
-            id: id.to_owned(),
+            id,
             ciphertext: ciphertext.to_owned(),
         })
     }

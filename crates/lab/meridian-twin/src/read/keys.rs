@@ -1,7 +1,7 @@
 //! The keys of a Region with their policies, grants, tags and aliases.
 
 use futures::StreamExt;
-use kms_client::sweep::visit;
+use kms_client::{KeyMetadata, sweep::visit};
 use kms_failover::{
     account::{Key, Regional},
     json::Lenient,
@@ -93,16 +93,17 @@ impl Reading<'_> {
         let policy = aws.ask(Action::GetKeyPolicy, region, default).await?;
         let pages = json!({ "KeyId": id, "Limit": 100 });
         let grants = aws.list(Action::ListGrants, region, pages).await?;
-        let metadata = described.at("KeyMetadata");
-        let primary = metadata.at("MultiRegionConfiguration").at("PrimaryKey");
+        let metadata =
+            KeyMetadata::parse(&described).map_err(|error| Error::Answer(error.to_string()))?;
         Ok(Key {
-            description: metadata.text("Description").to_owned(),
-            spec: metadata.text("KeySpec").to_owned(),
-            usage: metadata.text("KeyUsage").to_owned(),
-            origin: metadata.text("Origin").to_owned(),
-            state: metadata.text("KeyState").to_owned(),
-            is_aws_managed: metadata.text("KeyManager") == "AWS",
-            primary: primary.text("Region").parse().ok(),
+            primary: metadata.primary_region().and_then(|name| name.parse().ok()),
+            // AWS sends all four. Where an emulator omits one, CreateKey's default applies.
+            description: metadata.description.unwrap_or_default(),
+            spec: metadata.key_spec.unwrap_or("SYMMETRIC_DEFAULT".into()),
+            usage: metadata.key_usage.unwrap_or("ENCRYPT_DECRYPT".into()),
+            origin: metadata.origin.unwrap_or("AWS_KMS".into()),
+            state: metadata.key_state,
+            is_aws_managed: metadata.key_manager.as_deref() == Some("AWS"),
             policy: document(policy.text("Policy"))?,
             tags: tags(tagged.at("Tags"), "TagKey", "TagValue"),
             grants: grants.at("Grants").items().iter().map(terms).collect(),

@@ -1,5 +1,6 @@
 //! Keys with their ids, and material that is drawn here.
 
+use kms_client::KeyMetadata;
 use kms_failover::{account::Key, json::Lenient};
 use kms_types::{KeyId, Region};
 use meridian_local::seed::ID_TAG;
@@ -106,7 +107,8 @@ impl Builder<'_> {
             let described = self
                 .kms(region, "DescribeKey", json!({ "KeyId": id }))
                 .await;
-            described.is_ok_and(|key| states.contains(&key.at("KeyMetadata").text("KeyState")))
+            let key = described.ok().and_then(|key| KeyMetadata::parse(&key).ok());
+            key.is_some_and(|key| states.contains(&key.key_state.as_str()))
         })
         .await
     }

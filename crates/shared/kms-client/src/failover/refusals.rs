@@ -5,7 +5,7 @@ use std::{collections::HashMap, hash::Hash, sync::Arc};
 use tokio::sync::Notify;
 
 use super::scope::{Scope, key_id};
-use crate::{KeyRestriction, Response};
+use crate::{KeyMetadata, KeyRestriction, Response};
 
 /// The capacity of each table. Beyond it, the refusal that was repeated least recently is dropped.
 pub(super) const MAX_REFUSALS: usize = 10_000;
@@ -191,13 +191,6 @@ struct SuccessBody {
     key_metadata: Option<KeyMetadata>,
     #[serde(default)]
     meridian_restriction: KeyRestriction,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct KeyMetadata {
-    key_id: String,
-    key_state: String,
 }
 
 impl SuccessBody {

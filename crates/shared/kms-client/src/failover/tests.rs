@@ -22,12 +22,12 @@ fn response(region: &str, what: &str) -> Response {
         "ok" => (200, json!({"KeyId": KEY})),
         "Enabled" | "Disabled" => (
             200,
-            json!({"KeyMetadata": {"KeyId": "mrk-1", "KeyState": what}}),
+            json!({"KeyMetadata": {"KeyId": "mrk-1", "Arn": KEY, "KeyState": what}}),
         ),
         "Stopped" | "LeaseExpired" => (
             200,
             json!({
-                "KeyMetadata": {"KeyId": "mrk-1", "KeyState": "Enabled"},
+                "KeyMetadata": {"KeyId": "mrk-1", "Arn": KEY, "KeyState": "Enabled"},
                 "MeridianRestriction": what,
             }),
         ),

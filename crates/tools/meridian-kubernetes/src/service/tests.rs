@@ -92,7 +92,7 @@ impl Model {
         match describes {
             true => (
                 200,
-                json!({"KeyMetadata": {"KeyId": "mrk-1", "KeyState": state}}),
+                json!({"KeyMetadata": {"KeyId": "mrk-1", "Arn": arn, "KeyState": state}}),
             ),
             false => (
                 200,

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use http_body_util::Either;
+use kms_client::KeyMetadata;
 use kms_os::{say, say_err};
 use kms_types::Region;
 use meridian_services::{MANAGED_KEYS, Placeholders};
@@ -54,11 +55,10 @@ impl Gateway {
         if !response.status().is_success() {
             let other = self.instead_of_error(emulation, &call, &response).await;
             response = other.unwrap_or(response);
-        } else if let "CreateKey" | "ReplicateKey" = call.operation() {
-            let output = json_of(response.body());
-            let arn =
-                ["/KeyMetadata/Arn", "/ReplicaKeyMetadata/Arn"].map(|it| text_at(&output, it));
-            emulation.key_order.add(&arn.concat());
+        } else if let "CreateKey" | "ReplicateKey" = call.operation()
+            && let Some(key) = key_in(&response)
+        {
+            emulation.key_order.add(&key.arn);
         }
         if pool.is_invited
             && !response.status().is_success()
@@ -95,17 +95,16 @@ impl Gateway {
             ("CreateAlias", "AlreadyExistsException") if is_repeated => {
                 let alias = text_at(&call.input, "/AliasName");
                 let target = text_at(&call.input, "/TargetKeyId");
-                let known = json_of(
-                    call.send_other("DescribeKey", &json!({ "KeyId": alias }))
-                        .await?
-                        .body(),
-                );
-                let id = text_at(&known, "/KeyMetadata/KeyId");
-                if id != key_name(target) {
-                    say_err!(
+                let known = call
+                    .send_other("DescribeKey", &json!({ "KeyId": alias }))
+                    .await?;
+                match key_in(&known).map(|key| key.key_id) {
+                    Some(id) if id == key_name(target) => {}
+                    Some(id) => say_err!(
                         "meridian: warning: {alias} keeps the key {id} of an earlier start, and not the hook's new \
                          one; if the hook passes that key's id on, give the key a _custom_id_"
-                    );
+                    ),
+                    None => say_err!("meridian: warning: cannot check which key {alias} names"),
                 }
                 let mut response = with_body(error.clone(), "{}".to_owned());
                 response.headers_mut().remove("x-amzn-errortype");
@@ -118,8 +117,7 @@ impl Gateway {
                 let primary = call
                     .send_other("DescribeKey", &json!({ "KeyId": call.input.get("KeyId") }))
                     .await?;
-                let input =
-                    json!({ "KeyId": text_at(&json_of(primary.body()), "/KeyMetadata/KeyId") });
+                let input = json!({ "KeyId": key_in(&primary)?.key_id });
                 let there =
                     NodeCall::new(&emulation.local_kms, call.request.clone(), &region, &pool);
                 let replica = there.send_other("DescribeKey", &input).await?;
@@ -156,9 +154,8 @@ impl Emulation {
         if text_at(&json_of(known.body()), "/__type") == "NotFoundException" {
             let input =
                 json!({ "Description": format!("Stands in for the AWS managed key of {service}") });
-            let created = json_of(call.send_as_root("CreateKey", &input).await?.body());
-            let arn = text_at(&created, "/KeyMetadata/Arn");
-            self.key_order.add(arn);
+            let arn = key_in(&call.send_as_root("CreateKey", &input).await?)?.arn;
+            self.key_order.add(&arn);
             call.send_as_root(
                 "CreateAlias",
                 &json!({ "AliasName": alias, "TargetKeyId": arn }),
@@ -167,6 +164,11 @@ impl Emulation {
         }
         Some(call.send().await)
     }
+}
+
+/// Returns `None` for an error response.
+fn key_in(response: &Response<Bytes>) -> Option<KeyMetadata> {
+    KeyMetadata::parse(&json_of(response.body())).ok()
 }
 
 /// A session is valid only in the Regions that existed when it was issued.
