@@ -91,6 +91,25 @@ pub(crate) fn check(operation: Operation, state: KeyState, arn: &KeyArn) -> Resu
     }
 }
 
+/// Asks for a retry while a recovered Region reads the present record of a multi-Region key. The
+/// replica is `Unavailable` like an evicted one until then, but its record still lists the Region.
+pub(crate) fn check_caught_up(
+    operation: Operation,
+    view: &State,
+    key: &Key,
+    arn: &KeyArn,
+) -> Result<(), Error> {
+    let is_waiting = key.state(&arn.region) == KeyState::Unavailable
+        && verdict(operation, KeyState::Unavailable) != Verdict::Ok
+        && view
+            .committed(&key.id)
+            .is_some_and(|record| record.is_active_member(&arn.region));
+    match is_waiting {
+        true => Err(Error::KeyUnavailable { arn: arn.clone() }),
+        false => Ok(()),
+    }
+}
+
 /// Refuses cryptography with a key that is stopped, or whose lease has expired (rules 15 and 16).
 pub(crate) fn check_restrictions(
     operation: Operation,

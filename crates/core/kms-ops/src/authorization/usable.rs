@@ -50,6 +50,7 @@ impl<'a, P: Permission> Authorized<'a, P> {
     pub(crate) fn check_state(self) -> Result<Usable<'a, P>, Error> {
         let view = self.view;
         let (key, arn, grant) = self.into_parts();
+        key_states::check_caught_up(P::OPERATION, view, key, &arn)?;
         key_states::check(P::OPERATION, view.key_state(key, &arn.region), &arn)?;
         key_states::check_expiry(P::OPERATION, view, key, &arn)?;
         key_states::check_restrictions(P::OPERATION, view, &arn)?;
