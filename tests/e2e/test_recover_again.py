@@ -166,8 +166,7 @@ def test_a_recovery_keeps_settings_and_says_what_is_left_to_do(tmp_path, monkeyp
             assert site.json(*command, check=False)["serves_clients"] == serves_clients
             assert ("certificate not valid for name" not in done.stderr) == serves_clients
             assert "All keys are disabled" in done.stdout
-            assert ("meridian region clock" not in done.stderr) == serves_clients
-            site.run("region", "clock", "--confirm", EAST, operator=output / "operator")
+            assert site.json("region", "clock", operator=output / "operator")["held_back_ms"] < 3_600_000
             new.kill()
     finally:
         new.kill()
@@ -214,7 +213,7 @@ def test_a_restore_of_an_older_backup_carries_later_keys_and_stops(tmp_path):
         assert {(it["kind"], it["item"]) for it in plain["findings"]} == {("missing", later), ("carried", stopped)}
         confirmed = [*restore, *CARRY, "--confirm", EAST, "--plan"]
         assert "the plan is now" in site.fails(*confirmed, plain["plan"])
-        assert "review what the plan carries" in site.fails(*confirmed[:-1])
+        assert "review what the plan doubts or carries" in site.fails(*confirmed[:-1])
         [newer] = set(site.backups.glob("*.backup")) - {older}
         intact = newer.read_bytes()
         newer.write_bytes(intact[:-9])
@@ -279,7 +278,7 @@ def test_a_region_added_again_is_no_fork_but_one_rebuilt_without_its_backups_is(
         site.run("backup", "create", "--in", WEST, "--output", found_later := tmp_path / "west.backup")
         site.back_up(EAST, SOUTH)
         site.kill(*site.regions())
-        plan = site.recover(*site.regions(), flags=["--without-backup", WEST])
+        plan = site.recover(*site.regions(), flags=["--without-backup", WEST, "--unsealed"])
         assert list(plan["unused"].values()) == [[given_up]] and not plan["warnings"]
         site.back_up()
         assert f"`{WEST}` has several histories" in site.fails(*site.recover_command(), found_later, "--rehearse")

@@ -263,8 +263,15 @@ def assert_restores_whole(production, region, backups):
     # With `--others`, the command gives the configuration a new incarnation itself.
     other = shutil.copy(region.config, region.config.with_name("other.toml"))
     restore = ["restore", backups, "--key", key, "--config", region.config, "--others", other]
-    assert "The Region returns at feature level 9." in region.run(*restore, check=False).stdout
-    region.run(*restore, "--confirm", HOME)
+    plan = json.loads(region.run(*restore, "--json", check=False).stdout)
+    assert plan["level"] == 9
+    restore += ["--confirm", HOME]
+    if plan["authenticity"] == "unsigned":
+        assert f"--plan {plan['plan']}" in region.run(*restore, "--unsealed", check=False).stderr
+    restore += ["--plan", plan["plan"]]
+    # The backup does not say whether the root key was sealed.
+    assert "--unsealed" in region.run(*restore, check=False).stderr
+    region.run(*restore, "--unsealed")
     # The level is in the restored files, and no raise at the start stands in for it.
     assert (production.directory / NODE / "data" / "level").read_text() == "9\n"
     with region:

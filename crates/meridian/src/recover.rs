@@ -156,7 +156,7 @@ async fn check(
     kms_os::say_err!("The nodes have their keys. Importing the audit records.");
     let imports = journal.import_audit(kit).await?;
     let of_backups = verify::backup_warnings(kit, journal).await?;
-    let of_clocks = verify::clock_warnings(kit, journal).await?;
+    let of_clocks = verify::confirm_clocks(kit, journal).await?;
     let bundle = dir.join("operator/api-ca.pem");
     let lacks_bundle = journal.has_new_api_authority && !verify::clients_trust(&bundle);
     let of_bundle = lacks_bundle.then(|| {
@@ -231,6 +231,10 @@ async fn check(
         .fail_if(
             of_backups.has_failure,
             "the Regions serve, but a backup fails; repair its location, and repeat this command",
+        )
+        .fail_if(
+            of_clocks.has_failure,
+            "the Regions serve, but their time waits; confirm it, and repeat this command",
         )
         .skip_if(
             !unchecked.is_empty(),

@@ -91,7 +91,7 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "REGION")]
     confirm: Option<Region>,
     /// The plan id from a run without --confirm. Fails unless exactly that state is restored.
-    /// Required if other backups cannot be read, and with --carry-keys.
+    /// Required if a backup may be forged or cannot be read, and with --carry-keys.
     #[arg(long, value_name = "ID")]
     plan: Option<String>,
     /// Print JSON.
@@ -185,7 +185,10 @@ fn root_keys(
         return Ok(None);
     };
     let file = FileProvider::new(&configured.file);
-    if seal.is_some() && file.is_sealed()? {
+    if seal.is_some() {
+        if !file.is_sealed()? {
+            return Err(RecoveryError::KeyInClear(configured.file.clone()).into());
+        }
         // An interrupted run may have sealed it with the new passphrase.
         let passphrase = seal
             .take()

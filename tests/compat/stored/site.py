@@ -39,6 +39,8 @@ class ProductionSite(Deployment):
         """Rebuilds every Region in this directory, on hosts such as `SUBNET.1`, and leaves them running."""
         lost = [f"--lost={region}={subnet}.{number}" for number, region in enumerate(ALL_REGIONS, 1)]
         command = ["recover", *sources, *lost, "--output", self.directory, "--json"]
+        # The backups of 0.4.0 and earlier do not say whether the root key was sealed.
+        command += ["--unsealed"] if "--unsealed" in self.run("recover", "--help").stdout else []
         planned = self.run(*command, check=False)
         assert planned.stdout, planned.stderr
         self.run(*command, "--confirm", json.loads(planned.stdout)["plan"]["id"], "--no-wait")

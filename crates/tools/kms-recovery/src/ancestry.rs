@@ -47,11 +47,17 @@ pub(crate) fn is_settled(own: &State, other: &Recovered) -> bool {
     own.seen_states().any(|seen| seen.continues(&other))
 }
 
-/// Returns `true` if `earlier` has keys, materials or denials that `successor` never saw.
+/// Returns `true` if `earlier` has keys, materials or denials that `successor` never saw, or has
+/// run on after `successor` was recovered from it, as production does beside a lab's copy.
 pub(crate) fn has_unseen(successor: &Recovered, earlier: &Recovered) -> bool {
     let state = successor.state();
     if is_settled(state, earlier) {
         return false;
+    }
+    let records = Vec::from_iter(state.seen_states_of(earlier.about.incarnation));
+    // Any other record stands for a choice that an operator has already made.
+    if !records.is_empty() && records.iter().all(|it| it.is_origin()) {
+        return true;
     }
     let mut found = compare(state, &BTreeMap::new(), earlier.state());
     // An unrecorded recovery may have started from a later state than any that is recorded.

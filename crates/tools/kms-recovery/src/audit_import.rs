@@ -93,7 +93,7 @@ impl AuditSource {
     }
 }
 
-/// Imports the logs of a Region's earlier incarnations into the nodes at `addresses`.
+/// Imports the logs of a Region's former nodes into the nodes at `addresses`.
 pub async fn run(
     kit: &Kit,
     operator: &Operator,
@@ -301,7 +301,7 @@ impl<'a> Importer<'a> {
         Ok(())
     }
 
-    /// Returns the length of the shortest copy, or `None` if the log is of no predecessor.
+    /// Returns the length of the shortest copy, or `None` if the log is a member's or foreign.
     async fn send(&mut self, content: ImportedAudit) -> Result<Option<u64>, RecoveryError> {
         let order = self.view.order(OrderedAction::ImportAudit {
             digest: content.digest(),

@@ -93,6 +93,9 @@ pub enum RecoveryError {
     #[error("`{}` is sealed already: unlock it with --passphrase-file, --share or --tokens, in place \
         of the flags for a new seal. An interrupted restore has left any shares beside it", .0.display())]
     AlreadySealed(PathBuf),
+    #[error("`{}` is not sealed, so its other copies would open the Region despite a new seal. Move \
+        it away to get a new key; with --from-disk, name the old one with --root-key", .0.display())]
+    KeyInClear(PathBuf),
     #[error("--client-name needs the authority of these clients: pass --client-ca")]
     NamesWithoutAuthority,
     #[error(
@@ -119,8 +122,8 @@ pub enum RecoveryError {
         why: &'static str,
         other: String,
     },
-    #[error("nothing is restored: review what the plan carries over, and add --plan {0}")]
-    CarryUnconfirmed(String),
+    #[error("nothing is restored: review what the plan doubts or carries over, and add --plan {0}")]
+    PlanUnconfirmed(String),
     #[error("cannot carry over key {0}: {1}")]
     CannotCarry(kms_types::KeyId, &'static str),
     #[error("a running Region has become the identity home: repeat the command for a new plan")]

@@ -37,6 +37,9 @@ pub(crate) struct Finding {
     pub(crate) material: Option<(KeyId, Option<MaterialId>)>,
     #[serde(skip)]
     pub(crate) carried_key: Option<KeyId>,
+    /// It comes from a running Region, whose clients can change it at any time.
+    #[serde(skip)]
+    pub(crate) is_live: bool,
 }
 
 /// How something that only another history has gets into the recovered Region.
@@ -70,6 +73,7 @@ impl Finding {
             history: None,
             material: None,
             carried_key: None,
+            is_live: false,
         }
     }
 }
@@ -87,7 +91,7 @@ impl fmt::Display for Finding {
 }
 
 /// The findings of one Region.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct Findings(pub(crate) BTreeSet<Finding>);
 
 impl Findings {
@@ -295,7 +299,10 @@ impl Findings {
             for member in record.members.keys() {
                 if known.is_some_and(|it| !it.is_member(member)) && record.is_member(member) {
                     let detail = format!("another source says that it was replicated to {member}");
-                    self.add(FindingKind::Changed, key, detail);
+                    self.0.insert(Finding {
+                        is_live: true,
+                        ..Finding::new(FindingKind::Changed, key, detail)
+                    });
                 }
             }
             if !used.is_some_and(|used| used.is_member(region)) {
@@ -359,7 +366,10 @@ impl Findings {
             ];
             for what in denials.into_iter().flatten() {
                 let detail = format!("{what} in {}, whose state may be later", other.about.region);
-                self.add(FindingKind::WorksAgain, ours.id, detail);
+                self.0.insert(Finding {
+                    is_live: is_running,
+                    ..Finding::new(FindingKind::WorksAgain, ours.id, detail)
+                });
             }
         }
     }

@@ -73,7 +73,7 @@ pub struct Plan {
     unused: BTreeMap<String, Vec<KeyId>>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 pub(crate) struct RegionPlan {
     pub(crate) region: Region,
     pub(crate) is_witness: bool,
@@ -373,10 +373,14 @@ impl Plan {
         Ok(directory)
     }
 
-    /// Covers everything that the operator is shown, except the position of unused sources, which
-    /// may still be writing backups.
+    /// Covers what the operator decides. It leaves out what changes by itself: the position of
+    /// unused sources, which may still be writing backups, and the keys of running Regions.
     pub fn id(&self) -> String {
-        let content = self.content(BTreeSet::from_iter(self.unused.values()));
+        let mut lost = self.lost.clone();
+        for region in &mut lost {
+            region.findings.0.retain(|it| !it.is_live);
+        }
+        let content = self.content(&lost, BTreeSet::from_iter(self.unused.values()));
         hex::encode(
             kms_crypto::sha256(&[content.to_string().as_bytes()])
                 .split_at(4)
@@ -386,15 +390,15 @@ impl Plan {
 
     /// Returns the plan with its id.
     pub fn as_json(&self) -> Value {
-        let mut plan = self.content(&self.unused);
+        let mut plan = self.content(&self.lost, &self.unused);
         plan.as_object_mut()
             .map(|fields| fields.insert("id".into(), self.id().into()));
         plan
     }
 
-    fn content(&self, unused: impl Serialize) -> Value {
+    fn content(&self, lost: &[RegionPlan], unused: impl Serialize) -> Value {
         json!({
-            "lost": self.lost,
+            "lost": lost,
             "running": self.running,
             "unsafe": self.decides_alone(),
             "keys_disabled": self.keys_disabled,

@@ -49,7 +49,8 @@ pub struct Restore {
     destination: Destination,
     /// Identifies the state, the node, the files that are left out, and what is carried over.
     pub id: String,
-    /// Whether the operator must have read the plan, because it carries keys or may lack denials.
+    /// Whether the operator must have read the plan, because it carries keys, may lack denials, or
+    /// restores a backup that may be forged.
     needs_review: bool,
 }
 
@@ -136,6 +137,7 @@ impl Restore {
 
         let source = plan.source(&config.region).map(|it| &it.data);
         let source = source.ok_or_else(|| RecoveryError::UnknownRegion(config.region.clone()))?;
+        let may_be_forged = source.forgery_risk().is_some();
         let [trusted, _] = plan.sources().beside(source);
         let rotations = trusted.rotations(source);
         // Findings may change while another history runs, and scripts add `--keys-disabled` only
@@ -173,7 +175,7 @@ impl Restore {
             verifier,
             destination,
             id,
-            needs_review: request.carries() || is_partial,
+            needs_review: request.carries() || is_partial || may_be_forged,
         })
     }
 
@@ -226,7 +228,7 @@ impl Restore {
     ) -> Result<Restored, RecoveryError> {
         self.check_confirmed(confirmed)?;
         if self.needs_review && confirmed.is_none() {
-            return Err(RecoveryError::CarryUnconfirmed(self.id));
+            return Err(RecoveryError::PlanUnconfirmed(self.id));
         }
         let Destination {
             config,
@@ -313,8 +315,14 @@ fn unmet_restrictions(
         ..own
     };
     let mut unmet = own.unmet(&lost, &request.waived);
-    // The same holds for names that the backup says nothing of.
-    unmet.retain(|it| *it != Restriction::ClientNames || lost.restrictions.is_some());
+    // The same holds for the names and the root key file, if the backup says nothing of them.
+    let is_sealed_by_tokens = lost.omitted.iter().any(|it| it == "root_key.token");
+    let is_chosen = |restriction: &Restriction| match restriction {
+        Restriction::ClientNames => true,
+        Restriction::Seal => has_root_key && !is_sealed_by_tokens,
+        Restriction::ClientCa | Restriction::Listen => false,
+    };
+    unmet.retain(|it| lost.restrictions.is_some() || !is_chosen(it));
     unmet
 }
 

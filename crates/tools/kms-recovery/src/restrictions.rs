@@ -46,8 +46,9 @@ impl Restriction {
     pub(crate) fn advice(self) -> &'static str {
         match self {
             Self::Seal => {
-                "its root key was sealed: pass --new-passphrase-file, --new-shares or --new-tokens, \
-                 or accept a root key in clear with --unsealed"
+                "its root key was sealed, or no backup records whether it was: pass \
+                 --new-passphrase-file, --new-shares or --new-tokens, or accept a root key in clear \
+                 with --unsealed"
             }
             Self::ClientCa => {
                 "clients needed a certificate: give `recover` the authority with --client-ca FILE, \
@@ -146,8 +147,9 @@ impl Restrictions {
         let needed_certificates =
             names("api_tls.client_ca") && !waived.contains(&Restriction::ClientCa);
         let is_unmet = |restriction: &Restriction| match restriction {
+            // Releases up to 0.4.0 did not record a seal by passphrase or shares.
             Restriction::Seal => {
-                (known.is_some_and(|it| it.is_sealed) || names("root_key.token")) && !self.is_sealed
+                (known.is_none_or(|it| it.is_sealed) || names("root_key.token")) && !self.is_sealed
             }
             Restriction::ClientCa => needed_certificates && self.client_ca.is_none(),
             // Releases up to 0.4.0 did not record whether there were names.
@@ -198,7 +200,7 @@ mod tests {
             let is_recorded = bit(1);
             let is_carried = bit(2);
             let old = Restrictions {
-                is_sealed: bit(3) && is_recorded,
+                is_sealed: bit(3),
                 client_ca: (has_ca && is_carried).then(|| "old".into()),
                 client_names: Vec::from_iter((has_ca && bit(4)).then(|| "old".into())),
                 has_narrow_listen: bit(5),

@@ -4,12 +4,15 @@ use futures::future::join_all;
 use kms_admin::{
     AdminClient,
     access::Access,
-    admin_messages::CheckRecoveryRequest,
+    admin_messages::{CheckRecoveryRequest, ClockReply, ConfirmClockRequest},
     operator::{NodeView, Operator},
 };
 use kms_client::sweep::Progress;
-use kms_os::error::explain;
-use kms_types::{Region, limits::MOST_CLOCK_STEP_MS};
+use kms_os::{error::explain, system::now};
+use kms_types::{
+    Region,
+    limits::{MOST_CLOCK_STEP_MS, SIGNATURE_WINDOW_MS},
+};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -154,14 +157,29 @@ async fn check_clients(kit: &Kit, journal: &Journal) -> Result<Verification, Rec
     Ok(found)
 }
 
-/// Returns a warning for each recovered Region whose time waits for a confirmation.
-pub async fn clock_warnings(kit: &Kit, journal: &Journal) -> Result<Warnings, RecoveryError> {
+/// Lets each recovered Region follow its clocks, if this machine's agrees and nothing falls due by
+/// that. Returns a warning for each whose time still waits.
+pub async fn confirm_clocks(kit: &Kit, journal: &Journal) -> Result<Warnings, RecoveryError> {
     let access = Access::new(
         kit.operator(&journal.authorities)?,
         journal.contacts.clone(),
     );
+    let is_held =
+        |it: &ClockReply| it.calendar_ms.saturating_sub(it.region_time_ms) > MOST_CLOCK_STEP_MS;
     let checks = journal.regions.keys().map(async |region| {
-        let clock = async |leader: &mut AdminClient| Ok(leader.clock(Default::default()).await?);
+        let clock = async |leader: &mut AdminClient| {
+            let shown = leader.clock(Default::default()).await?;
+            let calendar_ms = now().as_millis();
+            let agrees = shown.calendar_ms.abs_diff(calendar_ms) <= SIGNATURE_WINDOW_MS;
+            if !is_held(&shown) || !agrees || shown.falls_due_count > 0 {
+                return Ok(shown);
+            }
+            let request = ConfirmClockRequest {
+                confirmation: region.to_string(),
+                calendar_ms,
+            };
+            Ok(leader.confirm_clock(request).await?)
+        };
         let text = |problem: &str| {
             format!(
                 "the time of {region} {problem}. Review it with \
@@ -169,10 +187,8 @@ pub async fn clock_warnings(kit: &Kit, journal: &Journal) -> Result<Warnings, Re
             )
         };
         match access.command(Some(region), clock).await {
-            Ok(it) if it.calendar_ms.saturating_sub(it.region_time_ms) <= MOST_CLOCK_STEP_MS => {
-                None
-            }
-            Ok(_) => Some(Warning::Found(text(
+            Ok(it) if !is_held(&it) => None,
+            Ok(_) => Some(Warning::Failed(text(
                 "is still that of its backup, so rotations and deletions wait",
             ))),
             Err(error) => Some(Warning::Unchecked(text(&format!(

@@ -134,6 +134,12 @@ impl Plan {
         {
             profile.restrictions.clone_from(&of_disk.restrictions);
         }
+        // The settings of the kit or of another Region say nothing of this Region's root key.
+        let is_own = survey.profiles.contains_key(region)
+            || own.is_some_and(|it| it.data.state().profile().is_some());
+        if let Some(borrowed) = profile.restrictions.as_mut().filter(|_| !is_own) {
+            borrowed.is_sealed = true;
+        }
         let restrictions = Restrictions::recovered(&profile, request);
         let has_api = !is_witness && !request.rehearse;
         if has_api && restrictions.client_ca.is_none() && !request.client_names.is_empty() {

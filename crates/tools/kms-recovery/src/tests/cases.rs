@@ -106,22 +106,12 @@ fn a_labs_region_does_not_stand_in_for_one_whose_backups_are_missing() {
 }
 
 #[test]
-fn a_predecessor_that_only_kept_running_is_pointed_out() {
+fn a_predecessor_that_only_kept_running_needs_a_choice() {
     let mut fork = Fork::new();
-    for expected in [0, 1] {
-        let plan = fork
-            .operator
-            .plan(&lose(&fork.lab), fork.backups())
-            .unwrap();
-        assert_eq!(
-            plan.warnings
-                .iter()
-                .filter(|it| it.contains("drill's copy"))
-                .count(),
-            expected
-        );
-        fork.production[0].start(&mut fork.dice);
-    }
+    assert!(fork.operator.plan(&lose(&fork.lab), fork.backups()).is_ok());
+    fork.production[0].start(&mut fork.dice);
+    let refusal = fork.refusal(&lose(&fork.lab), fork.backups());
+    assert!(refusal.contains("--history"), "{refusal}");
 }
 
 #[test]

@@ -152,9 +152,10 @@ impl History<'_> {
         let is_open = |supersedes: &dyn Fn(&Site, &Site) -> bool| {
             (0..newest.sites.len()).any(|at| {
                 let is_superseded = |old: &FoundBranch| {
-                    found
-                        .iter()
-                        .any(|new| supersedes(&new.sites[at], &old.sites[at]))
+                    let old = &old.sites[at];
+                    found.iter().map(|new| &new.sites[at]).any(|new| {
+                        supersedes(new, old) && !new.model.is_outrun_by(old.model.branch, old.index)
+                    })
                 };
                 !earlier.iter().all(is_superseded)
             })
@@ -425,7 +426,13 @@ impl History<'_> {
                 .iter()
                 .filter(|it| !is_old_release || std::ptr::eq(*it, chosen))
             {
-                site.model.note_read(&other.sites[at].model);
+                let is_chosen = std::ptr::eq(other, chosen);
+                let other = &other.sites[at];
+                site.model.note_read(&other.model);
+                if !is_old_release {
+                    site.model
+                        .note_entry(other.model.branch, other.index, is_chosen);
+                }
             }
             site.model.branch = self.branches.len();
             site.model.change(|it| *it = expected);

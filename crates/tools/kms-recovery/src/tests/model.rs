@@ -44,6 +44,8 @@ pub(super) struct Timeline {
     pub(super) versions: Vec<Rc<Content>>,
     /// The newest version of each other branch that a recovery has read, with its number.
     pub(super) read: BTreeMap<usize, (usize, Rc<Content>)>,
+    /// The last log entry of each such branch, and whether an operator has ever passed it over.
+    pub(super) entries: BTreeMap<usize, (u64, bool)>,
 }
 
 impl Timeline {
@@ -76,6 +78,17 @@ impl Timeline {
             self.read
                 .insert(other.branch, (number, other.now().clone()));
         }
+    }
+
+    pub(super) fn note_entry(&mut self, branch: usize, index: u64, is_chosen: bool) {
+        let known = self.entries.entry(branch).or_default();
+        *known = (known.0.max(index), known.1 || !is_chosen && index > known.0);
+    }
+
+    /// Returns `true` if a branch has run on since this one began from it, and nobody has chosen.
+    pub(super) fn is_outrun_by(&self, branch: usize, index: u64) -> bool {
+        let known = self.entries.get(&branch);
+        known.is_some_and(|(read, is_passed_over)| index > *read && !is_passed_over)
     }
 
     /// Returns what `other` has gained since a recovery read it, or `None` if none has.

@@ -136,7 +136,7 @@ impl Assessment<'_> {
         self.plan.method == Method::Recover && self.plan.proposer().is_none()
     }
 
-    /// A drill's copy looks like a successor while production makes no new key or denial.
+    /// Names what is lost where nobody is asked: after a choice, or an unrecorded recovery.
     fn check_continued(&mut self, own: &Recovered, other: &Candidate) {
         let is_decided = !self.request.histories.is_empty()
             || !self.recovers_all()
