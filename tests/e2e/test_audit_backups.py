@@ -152,3 +152,24 @@ def test_records_after_a_disk_rollback_are_archived_although_their_file_has_an_a
             shutil.rmtree(data)
             shutil.copytree(snapshot, data)
         assert len(requests) > 300 and requests <= request_ids(archive)
+
+
+def test_the_records_of_nodes_that_were_replaced_in_turn_are_reported_missing_and_imported(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        key, requests = site.create_key(EAST), []
+        for _ in range(2):
+            old, new = site.nodes[0], site.grow(EAST)
+            requests.append(encrypt(site.kms(old), key))
+            site.run("node", "remove", old.number)
+            old.process.terminate()
+            old.process.wait()
+            site.nodes = [new]
+        early = site.client("cloudtrail", EAST)
+        bodies = []
+        early.meta.events.register("after-call", lambda http_response, **_: bodies.append(http_response.text))
+        early.lookup_events(EndTime=time.time() - 3600)
+        assert "may be missing" in bodies[0]
+
+        site.run("audit", "import", site.backups, "--kit", site.kit, "--in", EAST)
+        found = site.json("audit", "tail", "--key", key, check=False)["events"]
+        assert sorted(it["requestID"] for it in found if it["eventName"] == "Encrypt") == sorted(requests)

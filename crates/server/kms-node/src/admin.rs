@@ -231,6 +231,7 @@ impl AdminHandler for Admin {
         let parameters = json!({ "node": node, "confirmation": confirmation });
         self.audited("RemoveNode", parameters, async {
             self.cost_of_node(node).await?.accept(&confirmation)?;
+            crate::audit::search::until_copied(&self.group, node).await;
             self.group.remove(node).await.map_err(changed)?;
             done(format!("node {node} is removed"))
         })

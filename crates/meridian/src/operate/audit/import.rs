@@ -1,4 +1,4 @@
-//! `meridian audit import`: gives a restored Region the audit records in its backups.
+//! `meridian audit import`: gives a Region the audit records of its former nodes from its backups.
 
 use clap::Args;
 use kms_node::backup::{BucketOptions, Location};
@@ -12,7 +12,7 @@ use crate::{failure::Failure, kit::file::KitArgs, operate::target::Target};
 /// Flags of `audit import`.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// The backup locations of the Region before it was restored.
+    /// The Region's backup locations, present or former.
     #[arg(value_name = "DIR|S3", required = true)]
     backups: Vec<Location>,
     #[command(flatten)]
@@ -47,7 +47,7 @@ pub(super) async fn run(args: &ImportArgs) -> Result<(), Failure> {
         )
         .fail_if(
             import.logs.is_empty() && import.unchecked.is_empty(),
-            "these backups have no audit records of an earlier incarnation of the Region",
+            "these backups have no audit records of a removed node or an earlier incarnation",
         );
     Ok(checks.conclude()?)
 }

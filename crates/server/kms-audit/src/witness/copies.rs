@@ -152,6 +152,11 @@ impl Copies {
         let plain = path.join(stem).with_extension(PLAIN);
         let whole = plain.with_extension(COMPRESSED);
         let _one = self.taking.lock();
+        // What a removed node has sent itself is the start of the same log.
+        let present = self.present(node);
+        if present.log().id == Some(format!("{id:016x}")) && !path.exists() {
+            kms_os::file::rename(&present.path, &path)?;
+        }
         if !part.data.is_empty() {
             super::create_dirs(&self.directory, &path)?;
             log_id(&Folder { node, path }.id_path(), id.to_be_bytes())?;

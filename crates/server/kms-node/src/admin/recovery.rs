@@ -87,11 +87,11 @@ impl Admin {
     ) -> Reply<pb::ImportAuditReply> {
         let piece = request.content.unwrap_or_default();
         let state = self.linearizable_state().await?;
-        if !piece
-            .incarnation
-            .parse()
-            .is_ok_and(|it| is_predecessor(&state, it))
-        {
+        let is_gone = |incarnation| match incarnation == self.config.incarnation {
+            true => !self.group.member_ids().contains(&piece.node),
+            false => is_predecessor(&state, incarnation),
+        };
+        if !piece.incarnation.parse().is_ok_and(is_gone) {
             return Ok(pb::ImportAuditReply::default());
         }
         if !piece.data.is_empty() || piece.last_record.is_some() {

@@ -116,7 +116,6 @@ async fn search(
         return Err(IamError::IncompleteRecords(describe_gap(gap)));
     }
     let copied = found.copied.into_iter();
-    let copied = copied.filter(|(_, newest_s)| until_s.is_none_or(|until_s| *newest_s <= until_s));
     let warnings = copied.map(|(node, newest_s)| describe_copy(node, newest_s));
     let unseen = found.unseen.iter().map(|node| {
         Tree::Text(format!(
@@ -152,10 +151,12 @@ fn describe_gap(gap: &Gap) -> String {
     )
 }
 
-/// Nobody can tell whether a node that is gone wrote anything after its last copy.
+/// A node that is gone may have written after its last copy, and held the only copies of earlier
+/// nodes' logs. So this concerns every period.
 fn describe_copy(node: NodeId, newest_s: u32) -> Tree {
     Tree::Text(format!(
-        "Node {node} was removed or replaced. Its records are from a copy that ends at {}.",
+        "Node {node} was removed or replaced. Its records are from a copy that ends at {}. Those \
+         of nodes that left before it may be missing.",
         date(newest_s)
     ))
 }

@@ -23,6 +23,8 @@ use tokio::{
 };
 
 use super::archive::ExactCopy;
+use tokio_util::sync::CancellationToken;
+
 use crate::{
     backup::{
         self, BackupPlan, Source,
@@ -34,6 +36,8 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(4);
 /// A record that is not stored after this time raises an alarm.
 const MAX_DELAY: Duration = Duration::from_secs(10);
+/// How long a node that stops tries to store its last records.
+const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A recovered Region leaves the lost logs alone for this long, so that they can be imported.
 const IMPORT_PERIOD_MS: u64 = 7 * 86_400_000;
 /// Between two checks that the active file's segments still exist.
@@ -63,10 +67,31 @@ struct Progress {
 }
 
 impl AuditBackups {
-    /// Runs until it is dropped.
-    pub(crate) async fn run(self: Arc<Self>) {
-        self.group.until_state(|_| self.is_enabled()).await;
-        tokio::join!(self.follow(), self.work_off_backlog());
+    /// Runs until `stop`, and then stores the last records: the node may never start again.
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut progress = Progress {
+            records: 0,
+            records_in_full_files: self.audit.records_in_full_files(),
+            chain: Vec::new(),
+            checked_at: Instant::now(),
+        };
+        let work = async {
+            self.group.until_state(|_| self.is_enabled()).await;
+            // The backlog has the files that became full before this.
+            progress.records_in_full_files = self.audit.records_in_full_files();
+            tokio::join!(self.follow(&mut progress), self.work_off_backlog());
+        };
+        stop.run_until_cancelled(work).await;
+        if !self.is_enabled() {
+            return;
+        }
+        // The stop may have interrupted a merge of segments.
+        progress.chain.clear();
+        let deadline = Instant::now() + FINAL_WRITE_TIMEOUT;
+        let stored = timeout_at(deadline, self.store_newest(&mut progress)).await;
+        if !matches!(stored, Ok(Ok(()))) {
+            tracing::warn!("the newest audit records are not in the backups");
+        }
     }
 
     /// Returns `false` below the feature level of these files.
@@ -129,19 +154,13 @@ impl AuditBackups {
         &self.plan.audit_archive
     }
 
-    async fn follow(&self) {
-        let mut progress = Progress {
-            records: 0,
-            records_in_full_files: self.audit.records_in_full_files(),
-            chain: Vec::new(),
-            checked_at: Instant::now(),
-        };
+    async fn follow(&self, progress: &mut Progress) {
         // Every record from before this time is stored.
         let mut stored_until = Instant::now();
         loop {
             let began = Instant::now();
             let due = stored_until + MAX_DELAY;
-            let mut round = pin!(self.store_newest(&mut progress));
+            let mut round = pin!(self.store_newest(progress));
             // A write to a stalled volume cannot be cancelled, so it is reported and awaited.
             let mut deadline = due.max(began + INTERVAL);
             let result = loop {

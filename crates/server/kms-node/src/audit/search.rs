@@ -2,8 +2,8 @@
 //! that it answered, and another one a copy of them.
 
 use bytes::Bytes;
-use futures::future::join_all;
-use kms_audit::{Answer, Question, unanswered_logs};
+use futures::future::{join_all, select_all};
+use kms_audit::{Answer, CopiedLog, Coverage, Filter, Page, Question, unanswered_logs};
 use kms_state::State;
 use kms_types::NodeId;
 use serde::{Serialize, de::DeserializeOwned};
@@ -13,6 +13,9 @@ use kms_engine::group::Group;
 
 /// Reading many files takes a while; who waits for longer asks for less.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// A node copies its new records every second.
+const COPY_WAIT: Duration = Duration::from_secs(3);
+const COPY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns `true` if this Region had an earlier incarnation, whose records it lacks.
 pub(crate) fn is_restored(state: &State) -> bool {
@@ -56,6 +59,45 @@ pub(crate) async fn search_region(group: &Group, question: &Question) -> Found {
     }
     found.answers.extend(own.into_values());
     found
+}
+
+/// Waits until another member has a copy of the log of `node`, as far as that goes now. Without a
+/// copy, queries would not know after its removal that it had a log. A node that does not respond
+/// ends the wait, and one that lies must not prolong it.
+pub(crate) async fn until_copied(group: &Group, node: NodeId) {
+    let page = Page {
+        limit: 1,
+        before: None,
+    };
+    let question = Question::Events(Filter::default(), page);
+    let copied = async {
+        let own = search_node(group, node, &question).await.ok()?;
+        let Coverage {
+            until_s, holdings, ..
+        } = own.coverage();
+        let id = Some(holdings.as_ref()?.own.clone());
+        let question = question.to_copies_of(&CopiedLog { node, id });
+        let holders = Vec::from_iter(group.member_ids().into_iter().filter(|it| *it != node));
+        let copy_at = |holder: NodeId| {
+            let question = &question;
+            Box::pin(async move {
+                loop {
+                    let copy = search_node(group, holder, question).await;
+                    if copy.is_ok_and(|copy| copy.coverage().until_s >= *until_s) {
+                        return;
+                    }
+                    tokio::time::sleep(COPY_PAUSE).await;
+                }
+            })
+        };
+        if until_s.is_some() && !holders.is_empty() {
+            select_all(holders.into_iter().map(copy_at)).await;
+        }
+        Some(())
+    };
+    if tokio::time::timeout(COPY_WAIT, copied).await.is_err() {
+        tracing::warn!(node, "the newest audit records of this node have no copy");
+    }
 }
 
 async fn search_each(

@@ -203,7 +203,7 @@ impl Node {
             })
         });
         if let Some(backups) = audit_backups.clone() {
-            tasks.add_endless(backups.run());
+            tasks.add(backups.run(ends.calls_ended.clone()));
         }
         let audit_files = AuditFiles {
             backups: audit_backups,
