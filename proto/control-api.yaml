@@ -413,10 +413,12 @@ components:
       properties:
         access_keys: { type: string }
         keys: { type: array, items: { $ref: "#/components/schemas/PromotedKey" } }
+        promoted_elsewhere:
+          description: The keys that have no replica in the promoted Region, by their new primary.
+          type: object
+          additionalProperties: { type: array, items: { $ref: "#/components/schemas/PromotedKey" } }
         keys_elsewhere:
-          description: >-
-            The number of the lost Region's keys that have no replica in the promoted Region, by each
-            Region that has one. Null if the node did not check.
+          description: The number of keys that still have the lost primary, by each Region with a replica.
           type: [object, "null"]
           additionalProperties: { type: integer }
     PromotedKey:

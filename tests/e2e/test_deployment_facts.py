@@ -174,7 +174,7 @@ def test_a_former_home_keeps_its_deletions_and_follows_the_new_root_secret(site)
     site.run("region", "isolate", EAST)
     site.client("iam", EAST).delete_access_key(UserName=name, AccessKeyId=deleted[0])
     site.client("iam", EAST).delete_user_policy(UserName=name, PolicyName="kms")
-    site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit, "--confirm", WEST)
+    site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit, "--accept-iam-loss")
     site.client("iam", WEST).tag_user(UserName=name, Tags=[{"Key": "changed", "Value": "on both sides"}])
     [west], old = site.of(WEST), site.root_key
     site.root_key = old[0], "a" * 40
@@ -204,7 +204,7 @@ def test_a_home_that_is_restored_by_hand_accepts_its_users_and_no_revoked_operat
     place = ["--node", node.address, "--output", node.directory / "invitation.json"]
     renew = ["region", "renew", prepared, "--in", WEST, *place, "--confirm", EAST]
     assert "would undo the IAM changes" in site.fails(*renew, "--stays-primary")
-    site.run("region", "promote", "--lost", EAST, "--to", WEST)
+    site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
     site.run(*renew)
     shutil.copy(prepared / "signing.key", node.directory)
     text = re.sub(r"\[\[voter]]\n(.+\n)*|incarnation = .*\n", "", node.config.read_text())

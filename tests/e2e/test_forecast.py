@@ -54,7 +54,7 @@ def test_an_evicted_region_is_an_alarm_until_it_is_readmitted(tmp_path):
 
         site.kill(EAST)
         assert "IAM cannot change" in site.fails(*PROMOTE, "--kit", site.kit)
-        assert "warning: no Region that responds has the identity key" in site.run(*PROMOTE).stderr
+        assert "no Region that responds has the identity key" in site.fails(*PROMOTE)
         site.start(*site.of(EAST))
         site.kms(EAST).create_alias(AliasName="alias/app", TargetKeyId=key)
 
@@ -89,7 +89,7 @@ def test_an_evicted_region_is_an_alarm_until_it_is_readmitted(tmp_path):
 def test_a_repeated_promotion_waits_for_the_first(tmp_path):
     with Production(tmp_path, scheduled_backups=False) as site, concurrent.futures.ThreadPoolExecutor() as pool:
         site.kill(EAST, WITNESS)
-        attempts = [pool.submit(site.run, *PROMOTE, check=False) for _ in range(2)]
+        attempts = [pool.submit(site.run, *PROMOTE, "--kit", site.kit, check=False) for _ in range(2)]
         wait_until(lambda: audit_log(site, WEST).count("RegionPromote") >= 2, "one attempt meets the other")
         site.start(*site.of(WITNESS))
         results = [it.result() for it in attempts]

@@ -8,6 +8,7 @@ from harness.production import EAST, SOUTH, WEST, WITNESS, Production, outcome, 
 from harness.revocations import REFUSALS, Revocations
 
 THREE = {EAST: 1, WEST: 1, SOUTH: 1}
+PROMOTE_WITH_LOSS = ["region", "promote", "--lost", EAST, "--to", WEST, "--accept-iam-loss"]
 
 
 def replication(response):
@@ -146,7 +147,7 @@ def test_a_deposed_home_is_not_named_and_its_lost_change_is_an_alarm_until_it_is
     site.run("region", "isolate", EAST)
     assert replication(site.client("iam", EAST).delete_user_policy(UserName=user, PolicyName="kms")) == "unconfirmed"
     tag(site.client("iam", EAST), user, "lost")
-    site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
+    site.run(*PROMOTE_WITH_LOSS, "--kit", site.kit)
     site.client("iam", WEST).tag_user(UserName=user, Tags=[{"Key": "before", "Value": "the return"}])
     failback = ["region", "failback", "--to", EAST, "--kit", site.kit]
     early = site.json(*failback, "--wait", "1s", check=False)
@@ -155,14 +156,14 @@ def test_a_deposed_home_is_not_named_and_its_lost_change_is_an_alarm_until_it_is
         assert f"has not learned that {WEST} became" in site.fails(*command, "--in", EAST)
 
     site.run("region", "return", EAST)
-    done = site.run(*failback)
-    assert f"The identity home is {EAST}" in done.stdout and user in done.stderr
+    said = site.fails(*failback)
+    assert f"The identity home is {EAST}" in said and user in said and "1 IAM changes" in said
     iam = site.client("iam", EAST)
     iam.tag_user(UserName=user, Tags=[{"Key": "after", "Value": "the return"}])
-    until("AccessDeniedException", site.kms(EAST, access_key).list_keys)
+    assert outcome(site.kms(EAST, access_key).list_keys) == "AccessDeniedException"
     assert "(tag team)" in str(site.view(EAST)["alarms"])
     tag(iam, user, "lost")
-    assert "never received" not in str(site.view(EAST)["alarms"])
+    assert "never received" not in site.run(*failback).stderr
 
 
 def test_a_recovery_names_a_lost_revocation_although_the_new_home_has_changed_the_user(binary, tmp_path):
@@ -183,7 +184,7 @@ def test_another_edit_of_a_lost_tag_keeps_the_alarm_until_the_loss_is_accepted(s
     site.run("region", "isolate", EAST)
     for user in (ann, bob):
         tag(site.client("iam", EAST), user, "lost")
-    site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
+    site.run(*PROMOTE_WITH_LOSS, "--kit", site.kit)
     site.run("region", "return", EAST)
     wait_until(lambda: len(site.view(EAST)["identity"]["lost_changes"]) == 2, "both are named")
     iam = site.client("iam", WEST)
@@ -209,7 +210,7 @@ def test_the_revocations_of_a_returning_home_are_repeated_unless_they_conflict(s
         revocations.revoke(EAST, user, how)
     status = {"UserName": kept, "AccessKeyId": kept_key[0]}
     site.client("iam", EAST).update_access_key(**status, Status="Inactive")
-    site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
+    site.run(*PROMOTE_WITH_LOSS, "--kit", site.kit)
     site.client("iam", WEST).update_access_key(**status, Status="Active")
     site.run("region", "return", EAST)
 
@@ -247,7 +248,7 @@ def test_the_removal_of_a_region_repeats_its_alarm(site):
     user, _ = site.create_user(EAST)
     site.run("region", "isolate", EAST)
     tag(site.client("iam", EAST), user, "lost")
-    site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
+    site.run(*PROMOTE_WITH_LOSS, "--kit", site.kit)
     site.run("region", "return", EAST)
     wait_until(lambda: "never received" in site.alarms(), "the alarm")
     assert f"user {user} " in site.run("region", "remove", EAST, "--in", WEST, "--confirm", EAST).stderr

@@ -239,6 +239,7 @@ def test_one_region_of_several_is_restored(shell):
     shared = site.create_key(US, EU)
     ciphertexts = [site.encrypt(shared), site.encrypt(site.create_key())]
     shell.run(f"meridian backup create --in {US} --output saved")
+    shell.run("cp authority/recovery.kit .")
     site.lose_disk(US)
     assert "run `meridian restore` before" in shell.paste_rest()
     site.install_invitation(US)

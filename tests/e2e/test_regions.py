@@ -130,29 +130,32 @@ def test_a_region_begins_anew_under_its_name(regions):
     rotate(regions, HOME, key, (HOME, SECOND, THIRD))
 
 
-def test_a_promotion_names_the_region_that_can_take_the_other_keys(regions):
+def test_a_promotion_gives_the_other_keys_to_a_region_that_has_them(regions):
     near, far = multi_region_key(regions, HOME, SECOND), multi_region_key(regions, HOME, THIRD)
     regions.settle()
     regions.kill(HOME)
     promote = ("key", "promote", far, "--data-dir", regions.data_dir)
     assert "choose another with --in" in meridian(*promote, check=False).stderr
     assert f"with --in: {THIRD}" in meridian(*promote, "--in", SECOND, check=False).stdout
-    first = operator(regions, "promote", HOME, "--in", SECOND, "--json")
-    assert near in first.stdout and far not in first.stdout
-    assert json.loads(first.stdout)["keys_elsewhere"] == {THIRD: 1} and f"--to {THIRD}" in first.stderr
-    second = operator(regions, "promote", HOME, "--in", THIRD, "--json")
-    assert far in second.stdout and json.loads(second.stdout)["keys_elsewhere"] == {}
+    report = json.loads(operator(regions, "promote", HOME, "--in", SECOND, "--json").stdout)
+    assert near in str(report["keys"]) and report["keys_elsewhere"] == {}
+    assert [key["key"] for key in report["promoted_elsewhere"][THIRD]] == [far]
+    for key, region in ((near, SECOND), (far, THIRD)):
+        gateway(regions, region).enable_key_rotation(KeyId=key)
 
 
 @pytest.mark.full
-def test_a_promotion_names_every_region_that_can_take_a_key(regions):
-    fourth = "eu-central-1"
-    regions.local("add-region", fourth)
-    multi_region_key(regions, HOME, SECOND, THIRD)
+def test_a_promotion_fails_and_names_a_region_that_is_down_and_could_take_a_key(regions):
+    fourth, fifth = "eu-central-1", "sa-east-1"
+    for region in (fourth, fifth):
+        regions.local("add-region", region)
+    multi_region_key(regions, HOME, THIRD)
     regions.settle()
     regions.kill(HOME)
-    promoted = operator(regions, "promote", HOME, "--in", fourth, "--json")
-    assert json.loads(promoted.stdout)["keys_elsewhere"] == {SECOND: 1, THIRD: 1}
+    regions.kill(THIRD)
+    promoted = operator(regions, "promote", HOME, "--in", fourth, "--json", check=False)
+    assert json.loads(promoted.stdout)["keys_elsewhere"] == {THIRD: 1}
+    assert promoted.returncode == 1 and f"--to {THIRD}" in promoted.stderr
 
 
 def test_a_replication_waits_for_an_earlier_one_instead_of_failing(regions):

@@ -56,7 +56,7 @@ def test_neither_a_promotion_nor_a_failback_takes_the_secret_of_an_unchanged_fil
         wait_until(lambda: "is ignored" in site.alarms(), "the edit outside the home is an alarm")
         site.kill(EAST)
         # Without the kit, the new home cannot read the secret that it retires.
-        site.run("region", "promote", "--lost", EAST, "--to", WEST)
+        assert "lacks the secrets" in site.fails("region", "promote", "--lost", EAST, "--to", WEST)
         assert outcome(site.kms(WEST, old).list_keys) == "ok"
         assert outcome(site.kms(WEST, misplaced).list_keys) == "InvalidSignatureException"
 

@@ -234,9 +234,9 @@ class Operator:
         lost, other = self.draw.sample([EAST, WEST], 2)
         kit = self.draw.choice([[], ["--kit", self.site.kit]])
         self.site.kill(lost)
-        self.site.run("region", "promote", "--lost", lost, "--to", other, *kit)
+        done = self.site.run("region", "promote", "--lost", lost, "--to", other, *kit, check=bool(kit))
+        assert done.returncode == 0 or "lacks the secrets" in done.stderr, done.stderr
         self.site.start(*self.site.of(lost))
-        # Without the kit, the first command says that this one is needed.
         self.site.run("region", "promote", "--lost", lost, "--to", other, "--kit", self.site.kit)
         wait_until(lambda: all(self.primary(key) == other for key in self.shared), f"{lost} steps down")
 

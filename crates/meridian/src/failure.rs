@@ -21,6 +21,9 @@ pub enum Failure {
     /// A node refused an operator's command, or did not respond.
     #[error(transparent)]
     Operator(#[from] OperatorError),
+    /// A promotion, a failback or a change of nodes.
+    #[error(transparent)]
+    Procedure(#[from] kms_procedures::ProcedureError),
     /// A key was not stopped, resumed or bounded in every Region.
     #[error(transparent)]
     KeyStop(#[from] kms_admin::key_stop::KeyStopError),
@@ -186,17 +189,6 @@ pub enum Failure {
     /// Neither a lost Region nor a key was named.
     #[error("pass --lost REGION or --key KEY_ID")]
     NothingToPromote,
-    /// A drill's runbook asks for what AWS cannot do.
-    #[error("this drill has `aws-rules`, and AWS cannot promote a replica; use it as it is")]
-    PromotionUnderAwsRules,
-    /// The Region that a promotion chose by default does not respond.
-    #[error("cannot promote {region}, the default Region; choose another with --in")]
-    DefaultCandidate {
-        /// The Region.
-        region: kms_types::Region,
-        /// Why it cannot be reached.
-        source: Box<Failure>,
-    },
     /// A file that holds no private backup or recovery key.
     #[error("`{}` is not a backup or recovery key. If it is a recovery kit, pass it with --kit where \
          the command has that, or get its backup.key with `meridian kit unpack`", .0.display())]
@@ -204,14 +196,6 @@ pub enum Failure {
     /// A deployment that cannot be as it was described.
     #[error("{0}")]
     Description(String),
-    /// Some keys have the primary that they had.
-    #[error("{failed} of {keys} keys were not promoted")]
-    NotPromoted {
-        /// How many.
-        failed: usize,
-        /// Of how many.
-        keys: usize,
-    },
     /// The Region goes by the level that it had.
     #[error("the feature level was not raised")]
     NotRaised,

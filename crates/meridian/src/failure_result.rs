@@ -99,6 +99,7 @@ fn failure(error: &Failure) -> ErrorClass {
         | E::NoThreads(_)
         | E::Server(_) => Unavailable,
         E::Confirm(_)
+        | E::Procedure(_)
         | E::Migrate(_)
         | E::Console(_)
         | E::NotGenuine
@@ -110,10 +111,7 @@ fn failure(error: &Failure) -> ErrorClass {
         | E::KeysNotOnNodes { .. }
         | E::Mistyped
         | E::StillSealed(_)
-        | E::PromotionUnderAwsRules
-        | E::DefaultCandidate { .. }
         | E::Description(_)
-        | E::NotPromoted { .. }
         | E::NotRaised
         | E::StatesDiffer(_)
         | E::NoOperator(_)
@@ -189,6 +187,7 @@ fn key_stop(error: &KeyStopError) -> ErrorClass {
         E::InvalidName(_) | E::InvalidBound => Misuse,
         E::Unresolved(_) | E::AmbiguousIn(_) | E::Unconfirmed { .. } => Unavailable,
         E::NotFound(_)
+        | E::UnknownAlias(_)
         | E::Ambiguous(_)
         | E::CannotSign
         | E::NeedsAllRegions(_)
@@ -298,6 +297,7 @@ fn recovery(error: &RecoveryError) -> ErrorClass {
         | E::LessStrict(_)
         | E::TokenNotConfigured(_)
         | E::AlreadySealed(_)
+        | E::KeyInClear(_)
         | E::NamesWithoutAuthority
         | E::KitReplaced
         | E::AuthorityReplaced(_)
@@ -317,7 +317,7 @@ fn recovery(error: &RecoveryError) -> ErrorClass {
         | E::SeveralRunning(_)
         | E::AgainstMajority(_)
         | E::DoubtfulSource { .. }
-        | E::CarryUnconfirmed(_)
+        | E::PlanUnconfirmed(_)
         | E::CannotCarry(..)
         | E::HomeMoved
         | E::Split(..)
@@ -452,6 +452,7 @@ fn local(error: &local::Error) -> ErrorClass {
         E::Cluster(error) => local_cluster(error),
         E::Request(_)
         | E::Region(_)
+        | E::Procedure(_)
         | E::Confirm(_)
         | E::Seed(_)
         | E::Snapshot(_)

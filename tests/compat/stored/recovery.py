@@ -166,7 +166,7 @@ class RecoveryHistory:
         site.operator("region", "isolate", HOME)
         content.iam.delete_access_key(UserName=UNDONE, AccessKeyId=access_key)
         kit = ["--kit", SEALED_KIT, "--kit-passphrase-file", PASSPHRASE]
-        site.operator("region", "promote", "--lost", HOME, "--to", REPLICA, *kit, "--confirm", REPLICA)
+        site.operator("region", "promote", "--lost", HOME, "--to", REPLICA, *kit, "--accept-iam-loss")
         site.client("iam", REPLICA).tag_user(UserName=UNDONE, Tags=[{"Key": "changed", "Value": "on both sides"}])
         site.operator("region", "return", HOME)
         wait_until(lambda: access_key in str(site.views()[HOME]["alarms"]), "the former home reports its deletion")

@@ -51,10 +51,11 @@ const HOMES: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that run on clients' and operators' machines.
-const CLIENTS: [&str; 9] = [
+const CLIENTS: [&str; 10] = [
     "kms-client",
     "kms-admin",
     "kms-archive",
+    "kms-procedures",
     "meridian-agent",
     "meridian-console",
     "meridian-files",

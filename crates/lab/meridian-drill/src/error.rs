@@ -408,8 +408,11 @@ pub enum StepError {
         /// The Region.
         region: Region,
         /// Why.
-        error: AdminError,
+        error: String,
     },
+    /// A promotion was refused.
+    #[error(transparent)]
+    PromotionRefused(kms_procedures::ProcedureError),
     /// An operator's command was refused.
     #[error("{0}")]
     CommandRefused(AdminError),
@@ -535,6 +538,7 @@ impl Error {
                         | StepError::NotPromoted { .. }
                         | StepError::NotUpdated { .. }
                         | StepError::CommandRefused { .. }
+                        | StepError::PromotionRefused { .. }
                         | StepError::NotServed { .. }
                         | StepError::AccessKeyNotReplicated { .. }
                         | StepError::NotMended { .. }

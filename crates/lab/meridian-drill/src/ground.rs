@@ -1,7 +1,7 @@
 //! What a drill runs on: a local cluster, which it may do everything to, or a deployment, which its
 //! operator has described.
 
-use kms_admin::operator::Operator;
+use kms_admin::{access::Access, operator::Operator};
 use kms_types::Region;
 use meridian_local::{
     control,
@@ -9,7 +9,7 @@ use meridian_local::{
     environment::Environment,
     layout::{Cluster, DataDir, RegionPlan},
     node_key::NodeKey,
-    operator::LocalOperator,
+    operator::{self, LocalOperator},
     protocol::{Action, Request},
     seen_calls::ClientTally,
 };
@@ -87,6 +87,15 @@ impl Ground {
             Self::Local(environment) => Ok(Operator::of_cluster(&environment.dir)?),
             Self::Site(plan) => plan.site().operator(),
         }
+    }
+
+    /// Returns what the operator's procedures need.
+    pub fn access(&self) -> Result<Access, Error> {
+        let regions = &self.cluster().regions;
+        Ok(match self {
+            Self::Local(environment) => operator::access(&environment.dir, regions)?,
+            Self::Site(plan) => Access::new(plan.site().operator()?, operator::contacts(regions)),
+        })
     }
 
     /// Clients of these Regions, as applications reach them.

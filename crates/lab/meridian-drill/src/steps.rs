@@ -32,7 +32,6 @@ use crate::{
     error::Error,
 };
 
-pub use runbook::is_promotion_forbidden;
 pub(crate) use runbook::search_path;
 
 impl Context<'_> {

@@ -36,6 +36,9 @@ pub enum Error {
     /// What nodes answer to operators.
     #[error(transparent)]
     Operator(#[from] OperatorError),
+    /// An operator's procedure.
+    #[error(transparent)]
+    Procedure(#[from] kms_procedures::ProcedureError),
     /// Something would be lost, and nobody has accepted that.
     #[error(transparent)]
     Confirm(#[from] ConfirmError),

@@ -203,6 +203,15 @@ pub fn loopback(port: u16) -> SocketAddr {
 }
 
 impl NodePlan {
+    /// Returns the request that adds this node to its Region.
+    pub fn add_request(&self) -> kms_admin::admin_messages::AddNodeRequest {
+        kms_admin::admin_messages::AddNodeRequest {
+            node: self.id,
+            cluster: self.cluster().to_string(),
+            api: self.api().to_string(),
+        }
+    }
+
     /// The address of its API.
     pub fn api(&self) -> SocketAddr {
         SocketAddr::new(self.host, self.api)

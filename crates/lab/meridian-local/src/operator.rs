@@ -2,6 +2,7 @@
 
 use kms_admin::{
     AdminClient, OperatorError,
+    access::{Access, Contact},
     operator::{NodeView, Operator},
 };
 use kms_types::{NodeId, Region};
@@ -53,6 +54,23 @@ impl LocalOperator for Operator {
             .ok_or_else(none)?;
         Ok(self.connect(&node.cluster().to_string()).await?)
     }
+}
+
+/// Returns the operator's access to these Regions of a local cluster.
+pub fn access(dir: &DataDir, regions: &[RegionPlan]) -> Result<Access, Error> {
+    let operator = Operator::of_cluster(dir)?;
+    let dir = dir.root().to_owned();
+    Ok(Access::of_local(operator, contacts(regions), dir))
+}
+
+/// Returns the cluster addresses of these Regions.
+pub fn contacts(regions: &[RegionPlan]) -> Vec<Contact> {
+    let contact = |plan: &RegionPlan| Contact {
+        region: plan.name.clone(),
+        role: plan.role,
+        nodes: Vec::from_iter(plan.nodes.iter().map(|it| it.cluster().to_string())),
+    };
+    regions.iter().map(contact).collect()
 }
 
 async fn leader_of(operator: &Operator, region: &RegionPlan) -> Option<NodeId> {

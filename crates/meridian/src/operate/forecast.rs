@@ -20,12 +20,13 @@ use kms_os::{
     table::escape_text,
     verdict::{Checks, Verdict},
 };
+use kms_procedures::serving;
 use kms_types::Region;
 use meridian_drift::RegionEndpoints;
 use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{serving, target::Target};
+use super::target::Target;
 use crate::failure::Failure;
 
 /// The command has done its work by then, and a runbook waits for it.
@@ -151,7 +152,7 @@ pub(super) enum After<'a> {
 
 /// Prints the risks that remain after a change. They go to standard error, because scripts search
 /// the command's output for key ids.
-pub(super) async fn print_outlook(access: Access, after: After<'_>) -> Option<DeploymentFacts> {
+pub(super) async fn print_outlook(access: Access, after: After<'_>) {
     let lost = match after {
         After::Promotion { lost } | After::Removal(lost) => Some(lost),
         After::OtherChange => None,
@@ -163,9 +164,10 @@ pub(super) async fn print_outlook(access: Access, after: After<'_>) -> Option<De
             .map_err(|error| explain(&error)),
         Err(_) => Err("it takes too long".into()),
     };
-    let facts = facts
-        .inspect_err(|why| say_err!("Could not check the next loss: {}.", escape_text(why)))
-        .ok()?;
+    let facts = match facts {
+        Ok(facts) => facts,
+        Err(why) => return say_err!("Could not check the next loss: {}.", escape_text(&why)),
+    };
     let next = forecast(&facts, facts.regions.keys());
     let unchecked = facts.unchecked.iter().filter(|it| Some(it.0) != lost);
     let lines = match after {
@@ -177,7 +179,6 @@ pub(super) async fn print_outlook(access: Access, after: After<'_>) -> Option<De
     say_err!(
         "`meridian status --if-lost` has the details of each loss, with callers, permissions and backups."
     );
-    Some(facts)
 }
 
 /// Returns the KMS endpoint of one node in each data Region.

@@ -23,5 +23,4 @@ pub mod root_key;
 pub mod rotation;
 pub mod safe_to_delete;
 pub(crate) mod secrets;
-mod serving;
 pub mod target;

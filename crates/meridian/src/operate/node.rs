@@ -5,20 +5,20 @@ mod compare;
 mod prepare;
 
 use clap::{Args, Subcommand};
-use kms_admin::{
-    AdminClient, AdminError,
-    admin_messages::{self as messages, cost_request::Command},
-    confirm::ConfirmArgs,
-    deployment::announce_nodes,
-    readmission,
+use kms_admin::{AdminClient, AdminError, admin_messages as messages, confirm::ConfirmArgs};
+use kms_procedures::{
+    ProcedureError, Remainder,
+    membership::{Membership, MembershipReport},
 };
-use kms_state::Level;
 use kms_types::{NodeId, Region};
 
 use crate::{
     failure::Failure,
     operate::{patience::patiently, region::print_change, target::Target},
 };
+
+const WHY_IT_TAKES_LONG: &str =
+    "Waiting for the node to catch up; a million keys take half a minute or more.";
 
 /// Commands of `meridian node`.
 #[derive(Debug, Subcommand)]
@@ -119,186 +119,69 @@ pub struct TransferArgs {
     region: RegionArgs,
 }
 
+/// Runs the command.
+pub async fn run(command: &NodeCommand) -> Result<(), Failure> {
+    match command {
+        NodeCommand::Prepare(args) => prepare::run(args).await,
+        NodeCommand::Add(args) => {
+            let node = messages::AddNodeRequest {
+                node: args.node,
+                cluster: args.cluster_address.clone().unwrap_or_default(),
+                api: args.api_address.clone().unwrap_or_default(),
+            };
+            let add = async |it: Membership<'_>| {
+                patiently(it.add(node, args.promote), WHY_IT_TAKES_LONG).await
+            };
+            args.region.change(add).await
+        }
+        NodeCommand::Replace(args) => {
+            let replace = async |it: Membership<'_>| {
+                patiently(it.replace(args.node, &args.confirm), WHY_IT_TAKES_LONG).await
+            };
+            args.region.change(replace).await
+        }
+        NodeCommand::Promote(NodeArgs { node, region }) => {
+            region.change(async |it| it.promote(*node).await).await
+        }
+        NodeCommand::Remove(args) => {
+            let remove = async |it: Membership<'_>| it.remove(args.node, &args.confirm).await;
+            args.region.change(remove).await
+        }
+        NodeCommand::TransferLeader(TransferArgs { node, region }) => {
+            let request = messages::TransferLeaderRequest { node: *node };
+            let transfer = async |leader: &mut AdminClient| leader.transfer_leader(request).await;
+            region.command(transfer).await
+        }
+        NodeCommand::Compare(args) => compare::run(args).await,
+        NodeCommand::Snapshot(region) => {
+            let request = messages::TriggerSnapshotRequest {};
+            let take = async |leader: &mut AdminClient| leader.trigger_snapshot(request).await;
+            region.command(take).await
+        }
+    }
+}
+
 impl RegionArgs {
-    /// Changes the members, and then announces their addresses.
-    async fn announced(
+    async fn change(
         &self,
-        change: impl Future<Output = Result<messages::ChangeReply, Failure>>,
-    ) -> Result<messages::ChangeReply, Failure> {
+        change: impl AsyncFnOnce(Membership<'_>) -> Result<MembershipReport, ProcedureError>,
+    ) -> Result<(), Failure> {
         let access = self.access.open()?;
-        // A local cluster gives its nodes their addresses itself.
-        if access.local().is_some() {
-            return change.await;
-        }
-        let mut leader = access.leader(self.region.as_ref()).await?;
-        let before = leader.status(messages::StatusRequest::default()).await?;
-        let reply = change.await?;
-        // The change has happened, so the command must not report a failure.
-        if let Err(error) = announce_nodes(&access, before).await {
-            let error = kms_os::error::explain(&error);
-            kms_os::say_err!(
-                "warning: tell the other Regions with `meridian region link`: {error}"
-            );
-        }
-        Ok(reply)
+        let mut report = change(Membership::new(&access, self.region.as_ref())).await?;
+        let summary = report.steps.pop().unwrap_or_default();
+        print_change(&messages::ChangeReply { summary }, self.json);
+        Ok(Remainder::conclude(&report.remainders)?)
     }
 
     async fn command(
         &self,
         mut give: impl AsyncFnMut(&mut AdminClient) -> Result<messages::ChangeReply, AdminError>,
-    ) -> Result<messages::ChangeReply, Failure> {
+    ) -> Result<(), Failure> {
         let access = self.access.open()?;
         let given = access.command(self.region.as_ref(), async |leader: &mut AdminClient| {
             Ok(give(leader).await?)
         });
-        Ok(given.await?)
-    }
-
-    async fn add(
-        &self,
-        request: messages::AddNodeRequest,
-    ) -> Result<messages::ChangeReply, Failure> {
-        let add = async |leader: &mut AdminClient| leader.add_node(request.clone()).await;
-        let why = "Waiting for the node to catch up; a million keys take half a minute or more.";
-        let reply = patiently(self.command(add), why).await?;
-        let node = request.node;
-        // The members have changed, so the command must not report a failure.
-        self.readmit(node).await.unwrap_or_else(warn_of_readmission);
-        Ok(reply)
-    }
-
-    async fn readmit(&self, node: NodeId) -> Result<(), Failure> {
-        let sign = async |leader: &mut AdminClient| readmission::sign(leader, node).await;
-        let level = self
-            .access
-            .open()?
-            .command(self.region.as_ref(), sign)
-            .await;
-        let level = level.map_err(|error| {
-            Failure::Description(format!(
-                "cannot store the readmission of node {node}: {}. Its backups may be taken for a \
-                 removed node's until `meridian node promote {node}` succeeds",
-                kms_os::error::explain(&error)
-            ))
-        })?;
-        if level == Level::SIGNED_BACKUPS {
-            kms_os::say_err!(
-                "note: if node {node} was a member before, its backups may be taken for a removed \
-                 node's. Run `meridian region upgrade`, and then `meridian node promote {node}`"
-            );
-        }
+        print_change(&given.await?, self.json);
         Ok(())
     }
-
-    async fn promote(&self, node: NodeId) -> Result<messages::ChangeReply, Failure> {
-        let request = messages::NodeRequest { node };
-        let promote = async |leader: &mut AdminClient| leader.promote_node(request).await;
-        self.command(promote).await
-    }
-
-    /// `node add` may have been interrupted, or have run below level 8.
-    async fn promote_and_readmit(&self, node: NodeId) -> Result<messages::ChangeReply, Failure> {
-        let mut leader = self.access.open()?.leader(self.region.as_ref()).await?;
-        let before = leader.status(messages::StatusRequest::default()).await?;
-        let was_voter = before.members.iter().any(|it| it.node == node && it.voter);
-        let reply = self.promote(node).await?;
-        match self.readmit(node).await {
-            // The readmission was all that there was to do.
-            Err(error) if was_voter && Level::from(before.level) >= Level::READMISSIONS => {
-                return Err(error);
-            }
-            readmitted => readmitted.unwrap_or_else(warn_of_readmission),
-        }
-        Ok(reply)
-    }
-}
-
-fn warn_of_readmission(error: Failure) {
-    kms_os::say_err!("warning: {}", error.explain());
-}
-
-/// Runs the command.
-pub async fn run(command: &NodeCommand) -> Result<(), Failure> {
-    let (region, reply) = match command {
-        NodeCommand::Prepare(args) => return prepare::run(args).await,
-        NodeCommand::Add(args) => (&args.region, args.region.announced(add(args)).await?),
-        NodeCommand::Replace(args) => (&args.region, replace(args).await?),
-        NodeCommand::Promote(NodeArgs { node, region }) => {
-            (region, region.promote_and_readmit(*node).await?)
-        }
-        NodeCommand::Remove(args) => (&args.region, args.region.announced(remove(args)).await?),
-        NodeCommand::TransferLeader(TransferArgs { node, region }) => {
-            let request = messages::TransferLeaderRequest { node: *node };
-            let transfer = async |leader: &mut AdminClient| leader.transfer_leader(request).await;
-            (region, region.command(transfer).await?)
-        }
-        NodeCommand::Compare(args) => return compare::run(args).await,
-        NodeCommand::Snapshot(region) => {
-            let request = messages::TriggerSnapshotRequest {};
-            let take = async |leader: &mut AdminClient| leader.trigger_snapshot(request).await;
-            (region, region.command(take).await?)
-        }
-    };
-    print_change(&reply, region.json);
-    Ok(())
-}
-
-async fn add(args: &AddArgs) -> Result<messages::ChangeReply, Failure> {
-    let added = args
-        .region
-        .add(messages::AddNodeRequest {
-            node: args.node,
-            // Without them the leader looks into its configuration.
-            cluster: args.cluster_address.clone().unwrap_or_default(),
-            api: args.api_address.clone().unwrap_or_default(),
-        })
-        .await?;
-    match args.promote {
-        true => args.region.promote(args.node).await,
-        false => Ok(added),
-    }
-}
-
-/// The node's earlier incarnation goes, and with it what the others remember of the lost disk.
-async fn replace(args: &RemoveArgs) -> Result<messages::ChangeReply, Failure> {
-    let RemoveArgs { node, region, .. } = args;
-    let mut leader = region.access.open()?.leader(region.region.as_ref()).await?;
-    let status = leader.status(messages::StatusRequest::default()).await?;
-    let member = status.members.into_iter().find(|known| known.node == *node);
-    // None when it was removed already, as by a command that broke off.
-    let member = member.unwrap_or_default();
-    if member.node == *node {
-        remove(args).await?;
-    }
-    let request = messages::AddNodeRequest {
-        node: *node,
-        cluster: member.cluster,
-        api: member.api,
-    };
-    region.add(request).await.inspect_err(|_| {
-        kms_os::say_err!(
-            "node {node} is not a voter now: fix the cause below, and repeat this command"
-        );
-    })?;
-    region.promote(*node).await
-}
-
-/// The leader hands over before it goes, so that the command may need two nodes.
-async fn remove(args: &RemoveArgs) -> Result<messages::ChangeReply, Failure> {
-    let RemoveArgs {
-        node,
-        confirm,
-        region,
-    } = args;
-    let access = region.access.open()?;
-    let remove = async |leader: &mut AdminClient| {
-        let mut request = messages::RemoveNodeRequest {
-            node: *node,
-            ..messages::RemoveNodeRequest::default()
-        };
-        let command = Command::RemoveNode(request.clone());
-        request.confirmation = confirm.of_command(leader, command).await?;
-        Ok(leader.remove_node(request).await?)
-    };
-    Ok(access.command(region.region.as_ref(), remove).await?)
 }

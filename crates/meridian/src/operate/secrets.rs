@@ -9,13 +9,14 @@ use kms_admin::{
 };
 use kms_failover::risk::secrets::{INVENTORY, SecretEntry, SecretKind, StolenFile, is_named};
 use kms_os::{say, say_err, table::escape_text, verdict::Checks};
+use kms_procedures::serving;
 use kms_state::{Level, RegionRole};
 use kms_types::Region;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::orders::Responders;
-use super::{root_key::leader_status, serving, target::Target};
+use super::{root_key::leader_status, target::Target};
 use crate::failure::Failure;
 
 pub(crate) const EXAMPLES: &str = "Examples:

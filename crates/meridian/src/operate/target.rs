@@ -7,14 +7,11 @@ use clap::{
     error::ErrorKind,
     parser::ValueSource,
 };
-use kms_admin::{
-    access::{Access, Contact},
-    operator::Operator,
-};
+use kms_admin::{access::Access, operator::Operator};
 use meridian_local::{
     commands::flags::{DirArgs, OPERATOR_VARIABLE},
     layout::Cluster,
-    operator::LocalOperator,
+    operator,
 };
 use std::{
     ffi::OsStr,
@@ -55,23 +52,7 @@ impl Target {
                 ));
             }
         };
-        let contacts = Cluster::open(&dir)?
-            .regions
-            .into_iter()
-            .map(|plan| Contact {
-                nodes: plan
-                    .nodes
-                    .iter()
-                    .map(|it| it.cluster().to_string())
-                    .collect(),
-                region: plan.name,
-                role: plan.role,
-            });
-        Ok(Access::of_local(
-            Operator::of_cluster(&dir)?,
-            contacts.collect(),
-            dir.root().to_owned(),
-        ))
+        Ok(operator::access(&dir, &Cluster::open(&dir)?.regions)?)
     }
 
     /// Returns the target of a whole command line, if the command may change it.

@@ -72,6 +72,7 @@ impl Contact {
 pub const BACKUP_RECIPIENT: &str = "backup.key.pub";
 
 /// Where commands go, with everything loaded.
+#[derive(Clone)]
 pub struct Access {
     operator: Operator,
     way: Way,
@@ -81,6 +82,7 @@ pub struct Access {
     local: Option<PathBuf>,
 }
 
+#[derive(Clone)]
 enum Way {
     /// Every Region is known; the first is commanded if none is named.
     Regions(Vec<Contact>),

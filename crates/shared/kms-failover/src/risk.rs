@@ -4,5 +4,4 @@ pub mod callers;
 pub mod exposure;
 pub mod facts;
 pub mod forecast;
-pub mod identity;
 pub mod secrets;

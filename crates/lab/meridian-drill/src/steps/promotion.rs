@@ -1,9 +1,12 @@
 //! Steps that give keys another primary: by the operators' command after a loss, by
 //! UpdatePrimaryRegion when planned.
 
-use kms_admin::{admin_messages as messages, operator::PromotedKey};
+use kms_admin::{confirm::ConfirmArgs, operator::PromotedKey};
+use kms_procedures::{
+    home_secrets::HomeSecrets,
+    promotion::{Promotion, PromotionScope},
+};
 use kms_types::Region;
-use meridian_local::operator::LocalOperator;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -131,34 +134,37 @@ impl Context<'_> {
         to: &Region,
         keys: &[DrillKey],
     ) -> Result<Vec<PromotedKey>, Error> {
-        use messages::region_promote_request::What;
-
         // Others use a deployment as well: a drill moves its own keys there, and nobody else's.
-        let what: Vec<What> = match self.environment {
-            Ground::Local(_) => vec![What::LostRegion(from.to_string())],
-            Ground::Site(_) => keys.iter().map(|key| What::Key(key.id.clone())).collect(),
+        let scopes = match self.environment {
+            Ground::Local(_) => vec![PromotionScope::Lost(from.clone())],
+            Ground::Site(_) => {
+                let ids = keys.iter().filter_map(|key| key.id.parse().ok());
+                ids.map(PromotionScope::Key).collect()
+            }
         };
-        let operator = self.environment.operator()?;
-        let plan = self.plan_of(to)?;
-        let confirmed = wanted.without_majority && wanted.confirm;
-        let confirmation = match confirmed {
-            true => to.to_string(),
-            false => String::new(),
+        let access = self.environment.access()?;
+        let confirm = match wanted.without_majority && wanted.confirm {
+            true => ConfirmArgs::typed(to),
+            false => ConfirmArgs::typed(""),
         };
-        let mut client = operator.connect_leader(&plan).await?;
         let mut promoted = Vec::new();
-        for what in what {
-            let request = messages::RegionPromoteRequest {
-                what: Some(what),
-                unsafe_without_majority: wanted.without_majority,
-                confirmation: confirmation.clone(),
-                // The client signs the order. The nodes of a local cluster have the recovery key,
-                // and others keep what they have.
-                ..messages::RegionPromoteRequest::default()
+        for scope in scopes {
+            let promotion = Promotion {
+                access: &access,
+                scope,
+                candidate: Some(to.clone()),
+                is_unsafe: wanted.without_majority,
+                accepts_iam_loss: false,
+                confirm: &confirm,
+                // A local cluster has its recovery key, and elsewhere the identity home stays.
+                secrets: &HomeSecrets::None,
             };
-            let reply = client.region_promote(request).await;
-            let reply = reply.map_err(StepError::CommandRefused)?;
-            promoted.extend(reply.keys.into_iter().map(PromotedKey::from));
+            let report = promotion.run().await;
+            let report = report.map_err(StepError::PromotionRefused)?;
+            for remainder in &report.remainders {
+                self.observer.event(format!("{to} reports: {remainder}"));
+            }
+            promoted.extend(report.keys);
         }
         Ok(promoted)
     }

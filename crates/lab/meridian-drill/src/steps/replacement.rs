@@ -1,8 +1,12 @@
 //! `replace-node`: a node's disk is lost; a new node with a new number takes its place, by the
 //! operators' commands, while clients go on.
 
-use kms_admin::{AdminClient, AdminError, admin_messages as messages};
-use kms_os::system::OsEntropy;
+use kms_admin::{AdminClient, confirm::ConfirmArgs};
+use kms_os::{error::explain, system::OsEntropy};
+use kms_procedures::{
+    ProcedureError, Remainder,
+    membership::{Membership, MembershipReport},
+};
 use kms_types::Region;
 use meridian_local::{
     control,
@@ -48,7 +52,7 @@ impl Context<'_> {
         self.set_region(&region).await?;
         self.observer
             .event(format!("{new} starts with an empty disk, replacing {old}"));
-        self.change_members(old, &new, &plan).await?;
+        self.change_members(old, &plan).await?;
         region.nodes.retain(|node| node.id != old.id);
         self.serves_in_place_of(old, &new, &plan).await?;
         // Last: until here the old node's address was looked up in the plan.
@@ -104,41 +108,23 @@ impl Context<'_> {
     }
 
     /// As docs/operate/nodes.md says: add, promote, then remove the dead one.
-    async fn change_members(
-        &self,
-        old: &NodeKey,
-        new: &NodeKey,
-        plan: &NodePlan,
-    ) -> Result<(), Error> {
-        let add = messages::AddNodeRequest {
-            node: new.id,
-            cluster: plan.cluster().to_string(),
-            api: plan.api().to_string(),
-        };
-        let answered = |result: Result<messages::ChangeReply, AdminError>| {
-            let region = old.region.clone();
-            let reply = result.map_err(|error| StepError::MembersRefused { region, error })?;
-            self.observer
-                .event(format!("{}: {}", old.region, reply.summary));
-            Ok::<(), Error>(())
+    async fn change_members(&self, old: &NodeKey, plan: &NodePlan) -> Result<(), Error> {
+        let access = self.environment.access()?;
+        let members = || Membership::new(&access, Some(&old.region));
+        let note = |result: Result<MembershipReport, ProcedureError>| {
+            let refused = |error: &dyn std::error::Error| StepError::MembersRefused {
+                region: old.region.clone(),
+                error: explain(error),
+            };
+            let report = result.map_err(|error| refused(&error))?;
+            for step in &report.steps {
+                self.observer.event(format!("{}: {step}", old.region));
+            }
+            Remainder::conclude(&report.remainders).map_err(|error| Error::from(refused(&error)))
         };
         // The new one first: with the dead one removed before, one more loss would stop the Region.
-        answered(self.region_leader(&old.region).await?.add_node(add).await)?;
-        answered(
-            self.region_leader(&old.region)
-                .await?
-                .promote_node(messages::NodeRequest { node: new.id })
-                .await,
-        )?;
-        answered(
-            self.region_leader(&old.region)
-                .await?
-                .remove_node(messages::RemoveNodeRequest {
-                    node: old.id,
-                    ..messages::RemoveNodeRequest::default()
-                })
-                .await,
-        )
+        note(members().add(plan.add_request(), true).await)?;
+        note(members().remove(old.id, &ConfirmArgs::typed("")).await)
     }
 
     pub(super) async fn region_leader(&self, region: &Region) -> Result<AdminClient, Error> {

@@ -1,6 +1,7 @@
 //! The step `run`. A command may change the cluster, so the drill then finds out what it has done.
 
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use kms_procedures::promotion::NO_PROMOTION_VARIABLE;
 use kms_types::Region;
 use meridian_local::{
     control,
@@ -34,17 +35,6 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two queries about a key grows with the number of keys, to limit the load.
 const POLL_PER_KEY: Duration = Duration::from_millis(50);
 const MAX_POLL: Duration = Duration::from_secs(1);
-
-/// Set for commands under AWS's rules. It names the file that reports an attempted promotion.
-const NO_PROMOTION_VARIABLE: &str = "MERIDIAN_DRILL_NO_PROMOTION";
-
-/// Returns `true` in a command of a drill with AWS's rules, and tells that drill of the attempt.
-pub fn is_promotion_forbidden() -> bool {
-    // The refusal stands even if the drill cannot be told.
-    env::var_os(NO_PROMOTION_VARIABLE)
-        .map(std::fs::File::create_new)
-        .is_some()
-}
 
 /// Returns the directories that are searched for a command's program, unless it is `meridian`.
 pub(crate) fn search_path() -> OsString {

@@ -1,11 +1,10 @@
 //! A Region loses its disks, and goes on in its old place from what is left
 //! (docs/adr/0035-backups.md): by the commands that an operator would type.
 
-use kms_admin::{
-    AdminClient, OperatorError, admin_messages as messages, backup, operator::Operator,
-};
+use kms_admin::{OperatorError, admin_messages as messages, backup, operator::Operator};
 use kms_crypto::RecoveryKey;
 use kms_os::{error::cannot_create, system::OsEntropy};
+use kms_procedures::{Remainder, membership::Membership};
 use kms_types::{Entropy, Incarnation, Region};
 use meridian_runner::own_program;
 use std::{
@@ -24,7 +23,7 @@ use crate::{
     layout::{Came, Cluster, DataDir, RESTORE_WARNING, RegionPlan},
     node_config::{self, Exits},
     node_key::NodeKey,
-    operator::LocalOperator,
+    operator::{self, LocalOperator},
     protocol::Request,
 };
 
@@ -122,13 +121,10 @@ pub async fn restore(
         ..alone.clone()
     };
     control::request(dir, &Request::SetRegion { plan: plan.clone() }).await?;
-    let operator = Operator::of_cluster(dir)?;
+    let access = operator::access(dir, &[alone])?;
     for node in plan.nodes.iter().skip(1) {
-        let mut leader = operator.connect_leader(&alone).await?;
-        add_node(&mut leader, node)
-            .await
-            .map_err(OperatorError::Refused)?;
-        kms_admin::readmission::sign(&mut leader, node.id).await?;
+        let added = Membership::new(&access, None).add(node.add_request(), true);
+        Remainder::conclude(&added.await?.remainders)?;
     }
     takes_part(dir, &plan, until).await?;
     Ok(plan)
@@ -173,21 +169,6 @@ pub async fn restore_first(
     .await?;
     takes_part(dir, &alone, until).await?;
     Ok(alone)
-}
-
-async fn add_node(
-    leader: &mut AdminClient,
-    node: &crate::layout::NodePlan,
-) -> Result<(), kms_admin::AdminError> {
-    let add = messages::AddNodeRequest {
-        node: node.id,
-        cluster: node.cluster().to_string(),
-        api: node.api().to_string(),
-    };
-    leader.add_node(add).await?;
-    let promote = messages::NodeRequest { node: node.id };
-    leader.promote_node(promote).await?;
-    Ok(())
 }
 
 /// `meridian restore`, for the Region's only node in `alone`.

@@ -1,8 +1,14 @@
 //! The offline keys with which a new identity home takes over the secrets of access keys.
 
 use clap::Args;
+use futures::{TryFutureExt, future::LocalBoxFuture};
 use kms_admin::{AdminClient, deployment::DeploymentView};
-use kms_recovery::{kit::Kit, merge::Sources};
+use kms_crypto::RecoveryPublic;
+use kms_procedures::{
+    ProcedureError,
+    home_secrets::{HomeSecrets, OpenedKit},
+};
+use kms_recovery::{RecoveryError, kit::Kit, merge::Sources};
 use std::path::PathBuf;
 
 use super::recovery_key::read_seed;
@@ -11,8 +17,7 @@ use crate::{failure::Failure, kit::file::KitOpenerArgs};
 /// Flags of the commands that can move the identity home.
 #[derive(Debug, Args)]
 pub(super) struct HomeKeyArgs {
-    /// The recovery key, needed if the identity home moves. Without it, access keys stop working
-    /// after 90 days. A local cluster uses its own.
+    /// The recovery key, needed if the identity home moves. A local cluster uses its own.
     #[arg(long, value_name = "FILE")]
     recovery_key: Option<PathBuf>,
     /// The recovery kit, instead of --recovery-key. Its keys stay on this machine.
@@ -22,41 +27,36 @@ pub(super) struct HomeKeyArgs {
     kit_opener: KitOpenerArgs,
 }
 
+struct HomeKit(Kit);
+
 impl HomeKeyArgs {
-    pub(super) fn is_given(&self) -> bool {
-        self.kit.is_some() || self.recovery_key.is_some()
-    }
-
-    pub(super) fn open_kit(&self) -> Result<Option<Kit>, Failure> {
-        let kit = self.kit.as_ref().map(|path| self.kit_opener.open(path));
-        kit.transpose()
-    }
-
-    /// Returns the field of the request, which is empty without `--recovery-key`.
-    pub(super) fn recovery_key(&self) -> Result<Vec<u8>, Failure> {
-        match &self.recovery_key {
-            Some(path) => Ok(read_seed(path)?.to_vec()),
-            None => Ok(Vec::new()),
-        }
+    pub(super) fn open(&self) -> Result<HomeSecrets, Failure> {
+        Ok(match (&self.kit, &self.recovery_key) {
+            (Some(kit), _) => HomeSecrets::Kit(Box::new(HomeKit(self.kit_opener.open(kit)?))),
+            (None, Some(key)) => HomeSecrets::RecoveryKey(read_seed(key)?),
+            (None, None) => HomeSecrets::None,
+        })
     }
 }
 
-/// Gives the Region the secrets of access keys if it is the identity home, and updates `report`.
-/// This follows the promotion, which must not wait for the right kit to be found.
-pub(super) async fn restore_secrets(
-    kit: Option<&Kit>,
-    client: &mut AdminClient,
-    report: &mut String,
-) -> Result<(), Failure> {
-    let Some(kit) = kit else { return Ok(()) };
-    crate::cert::trust::check_online(&kit.authority, &DeploymentView::of(client).await?)?;
-    let promoted = kit.read_region(client).await?;
-    if !promoted.state().is_identity_home() {
-        return Ok(());
+impl OpenedKit for HomeKit {
+    fn recipients(&self) -> Vec<RecoveryPublic> {
+        let keys = self.0.backup_keys().into_iter().flatten();
+        keys.map(|key| key.public().clone()).collect()
     }
-    let secrets = Sources(vec![&promoted]).access_secrets(&kit.backup_keys()?);
-    if let Some(restored) = kit.restore_secrets(client, &secrets).await? {
-        *report = restored;
+
+    fn restore_secrets(
+        &self,
+        mut home: AdminClient,
+    ) -> LocalBoxFuture<'_, Result<Option<String>, ProcedureError>> {
+        let Self(kit) = self;
+        let restored = async move {
+            let view = DeploymentView::of(&mut home).await?;
+            crate::cert::trust::check_online(&kit.authority, &view)?;
+            let state = kit.read_region(&mut home).await?;
+            let secrets = Sources(vec![&state]).access_secrets(&kit.backup_keys()?);
+            kit.restore_secrets(&mut home, &secrets).await
+        };
+        Box::pin(restored.map_err(|error: RecoveryError| ProcedureError::Kit(error.into())))
     }
-    Ok(())
 }

@@ -3,9 +3,10 @@
 use kms_admin::{AdminClient, AdminError, admin_messages::RegisterView};
 use kms_client::sweep::PROGRESS_INTERVAL;
 use kms_os::say_err;
+use kms_procedures::registers;
 use tokio::time::{Instant, sleep};
 
-use super::{WHY_IT_TAKES_LONG, registers};
+use super::WHY_IT_TAKES_LONG;
 
 /// A count downloads every register from a busy node, so counting gets a tenth of the time at most.
 const PAUSE_FACTOR: u32 = 9;

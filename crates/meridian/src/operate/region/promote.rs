@@ -1,27 +1,17 @@
 //! `meridian region promote` and `meridian key promote`.
 
 use clap::Args;
-use kms_admin::{
-    AdminClient,
-    access::Access,
-    admin_messages::{self as messages, cost_request::Command},
-    confirm::ConfirmArgs,
-    deployment::DeploymentView,
-    operator::PromotedKey,
-};
-use kms_failover::risk::identity::IdentityOutlook;
+use kms_admin::{confirm::ConfirmArgs, operator::PromotedKey};
 use kms_os::{say, say_err};
+use kms_procedures::{
+    Remainder,
+    promotion::{Promotion, PromotionReport, PromotionScope, check_allowed},
+};
 use kms_types::{KeyId, Region};
 use serde_json::json;
 use std::collections::BTreeMap;
 
-use super::{
-    WHY_IT_TAKES_LONG,
-    home_keys::{HomeKeyArgs, restore_secrets},
-    identities_ahead,
-    keys_left::with_keys_left,
-    stale_primary,
-};
+use super::{WHY_IT_TAKES_LONG, home_keys::HomeKeyArgs, keys_left::with_keys_left};
 use crate::{
     failure::Failure,
     operate::{
@@ -63,7 +53,8 @@ pub struct PromoteKeyArgs {
 /// What both kinds of promotion leave to choose.
 #[derive(Debug, Args)]
 struct HowArgs {
-    /// The Region that becomes primary [default: the first data Region other than --lost].
+    /// The Region that becomes primary. A key without a replica there moves to a Region that has
+    /// one [default: the first data Region other than --lost].
     #[arg(long = "in", visible_alias = "to", value_name = "REGION")]
     candidate: Option<Region>,
     /// Proceed without a majority of voting Regions. The last changes that the lost Regions
@@ -88,202 +79,70 @@ struct HowArgs {
 
 /// Runs `key promote`.
 pub async fn promote_key(args: PromoteKeyArgs) -> Result<(), Failure> {
-    promote(&PromoteArgs {
-        lost_argument: None,
-        lost: None,
-        key: Some(args.key),
-        how: args.how,
-    })
-    .await
+    run(PromotionScope::Key(args.key), &args.how).await
 }
 
 /// Runs `region promote`.
 pub(super) async fn promote(args: &PromoteArgs) -> Result<(), Failure> {
-    if meridian_drill::steps::is_promotion_forbidden() {
-        return Err(Failure::PromotionUnderAwsRules);
-    }
-    let access = args.how.access.open()?;
-    let kit = args.how.home_keys.open_kit()?;
-    let lost = args.lost.as_ref().or(args.lost_argument.as_ref());
-    let candidate = args
-        .how
-        .candidate
-        .clone()
-        .or_else(|| default_candidate(&access, lost));
-    let mut client = match (access.leader(candidate.as_ref()).await, candidate) {
-        (Err(source), Some(region)) if args.how.candidate.is_none() => {
-            let source = Box::new(source.into());
-            return Err(Failure::DefaultCandidate { region, source });
-        }
-        (client, _) => client?,
-    };
-    if let Some(lost) = lost {
-        check_is_known(&mut client, lost).await?;
-    }
-    let what = match (&args.key, lost) {
-        (Some(key), _) => messages::region_promote_request::What::Key(key.to_string()),
-        (None, Some(lost)) => messages::region_promote_request::What::LostRegion(lost.to_string()),
-        (None, None) => return Err(Failure::NothingToPromote),
-    };
-    let mut request = messages::RegionPromoteRequest {
-        what: Some(what),
-        unsafe_without_majority: args.how.unsafe_promotion,
-        accept_iam_loss: args.how.accept_iam_loss,
-        ..messages::RegionPromoteRequest::default()
-    };
-    // An unsafe promotion is for when the other Regions cannot be reached.
-    let is_safe = !args.how.unsafe_promotion;
-    if let Some(key) = args.key.filter(|_| is_safe) {
-        let region = client.status(Default::default()).await?.region;
-        stale_primary::await_newest_record(&access, &client, &region, key, None).await?;
-    }
-    let command = Command::RegionPromote(request.clone());
-    request.confirmation = args.how.confirm.of_command(&mut client, command).await?;
-    request.recovery_key = args.how.home_keys.recovery_key()?;
-    let mut reply = send(&access, &mut client, request.clone(), args.key, lost).await?;
-    // Only afterwards, because asking the other Regions must not delay a failover.
-    let caught_up = async {
-        if let Some(lost) = lost.filter(|_| is_safe)
-            && stale_primary::has_missed_keys(
-                args.how.access.open()?,
-                &mut client,
-                lost,
-                &reply.keys,
-            )
-            .await?
-        {
-            let second = send(&access, &mut client, request, None, Some(lost)).await?;
-            let first = std::mem::replace(&mut reply, second).keys;
-            reply
-                .keys
-                .extend(first.into_iter().filter(|key| key.promoted));
-        }
-        Ok::<(), Failure>(())
-    };
-    let caught_up = caught_up.await;
-    let restored = restore_secrets(kit.as_ref(), &mut client, &mut reply.access_keys).await;
-    let status = client.status(messages::StatusRequest::default()).await;
-    let status = status
-        .inspect_err(|error| {
-            say_err!(
-                "warning: not checked whether a silent Region has newer IAM changes: {error}. Run \
-                 `meridian status`."
-            );
-        })
-        .ok();
-    let identity_key = status.as_ref().and_then(identities_ahead::identity_key);
-    let identity_key = identity_key.map(|key| key.to_string());
-    let keys: Vec<PromotedKey> = reply.keys.into_iter().map(PromotedKey::from).collect();
-    let elsewhere = reply
-        .keys_elsewhere
-        .map(|keys| BTreeMap::from_iter(keys.counts));
-    let answer =
-        json!({ "keys": keys, "access_keys": reply.access_keys, "keys_elsewhere": elsewhere });
-    say::answer(args.how.json, &answer, || {
-        print_keys(&keys, identity_key.as_ref(), &reply.access_keys)
-    });
-    let is_home = |it: &PromotedKey| it.promoted && Some(&it.key) == identity_key.as_ref();
-    if let Some(status) = status.filter(|_| keys.iter().any(is_home)) {
-        identities_ahead::warn_of_silent_regions(&status, lost);
-    }
-    // No failure, because a runbook promotes the surviving Regions one after another.
-    for (region, count) in elsewhere.iter().flatten() {
-        say_err!(
-            "warning: keys that have no replica here still have the lost primary. Repeat the \
-             command with `--to {region}` to promote {count} of them."
-        );
-    }
-    // If the identity key was refused, its result has said what to do.
-    let is_refused = |it: &PromotedKey| !it.promoted && Some(&it.key) == identity_key.as_ref();
-    if let Some(lost) = lost.filter(|_| !keys.iter().any(is_refused))
-        && let Err(why) = check_identity_home(&mut client, access, lost).await
-    {
-        if args.how.home_keys.is_given() {
-            return Err(Failure::Description(why));
-        }
-        say_err!("warning: {why}.");
-    }
-    // Each key is promoted by itself (rule 7), so some may have a new primary when others were
-    // refused. The exit code speaks for all of them.
-    match keys.iter().filter(|key| !key.promoted).count() {
-        0 => caught_up.and(restored),
-        failed => Err(Failure::NotPromoted {
-            failed,
-            keys: keys.len(),
-        }),
-    }
+    let lost = args.lost.clone().or(args.lost_argument.clone());
+    let scope = args.key.map(PromotionScope::Key);
+    let scope = scope.or(lost.map(PromotionScope::Lost));
+    run(scope.ok_or(Failure::NothingToPromote)?, &args.how).await
 }
 
-/// A misspelled Region has no keys, so its promotion would succeed and do nothing.
-async fn check_is_known(client: &mut AdminClient, lost: &Region) -> Result<(), Failure> {
-    // This check must not stop a failover.
-    let Ok(DeploymentView { directory, .. }) = DeploymentView::of(client).await else {
-        return Ok(());
+async fn run(scope: PromotionScope, args: &HowArgs) -> Result<(), Failure> {
+    check_allowed()?;
+    let promotion = Promotion {
+        access: &args.access.open()?,
+        scope,
+        candidate: args.candidate.clone(),
+        is_unsafe: args.unsafe_promotion,
+        accepts_iam_loss: args.accept_iam_loss,
+        confirm: &args.confirm,
+        secrets: &args.home_keys.open()?,
     };
-    let removed = directory.removed.values().map(|it| &it.region);
-    if directory.voters.keys().chain(removed).any(|it| it == lost) {
-        return Ok(());
-    }
-    let known = Vec::from_iter(directory.voters.keys().map(Region::as_str)).join(", ");
-    Err(Failure::Description(format!(
-        "this deployment has no Region `{lost}`, only {known}"
-    )))
-}
-
-async fn send(
-    access: &Access,
-    client: &mut AdminClient,
-    mut request: messages::RegionPromoteRequest,
-    key: Option<KeyId>,
-    lost: Option<&Region>,
-) -> Result<messages::RegionPromoteReply, Failure> {
-    if !request.accept_iam_loss && !request.unsafe_without_majority {
-        request.identities_ahead = identities_ahead::find(access, client, key, lost).await?;
-    }
-    let node = client.clone();
-    let promotion = client.region_promote(request);
-    Ok(match lost {
+    let candidate = promotion.connect().await?;
+    let request = promotion.prepare(candidate.clone()).await?;
+    let work = promotion.execute(candidate.clone(), request);
+    let report = match promotion.scope.lost() {
         Some(lost) => {
             let what = format!("Keys whose primary is still {lost}");
-            with_keys_left(node, promotion, &what, |it| it.primary == lost.as_str()).await?
+            with_keys_left(candidate, work, &what, |it| it.primary == lost.as_str()).await?
         }
-        None => patiently(promotion, WHY_IT_TAKES_LONG).await?,
-    })
+        None => patiently(work, WHY_IT_TAKES_LONG).await?,
+    };
+    let answer = json!({
+        "keys": report.keys,
+        "access_keys": report.access_keys,
+        "promoted_elsewhere": report.promoted_elsewhere,
+        "keys_elsewhere": report.keys_elsewhere,
+    });
+    say::answer(args.json, &answer, || print(&report));
+    for region in &report.silent {
+        say_err!(
+            "{region} does not respond, so its IAM changes were not checked. If any are lost, it \
+             names them in an alarm when it returns."
+        );
+    }
+    if let Some(lost) = promotion.scope.lost() {
+        print_outlook(promotion.access.clone(), After::Promotion { lost }).await;
+    }
+    Ok(Remainder::conclude(&report.remainders)?)
 }
 
-/// Prints the outlook, and fails unless a survivor is, or can become, the identity home.
-async fn check_identity_home(
-    client: &mut AdminClient,
-    access: Access,
-    lost: &Region,
-) -> Result<(), String> {
-    let facts = print_outlook(access, After::Promotion { lost }).await;
-    let status = client.status(messages::StatusRequest::default()).await;
-    let home = status.ok().and_then(|it| it.identity_home.parse().ok());
-    match IdentityOutlook::after_loss(lost, home.as_ref(), facts.as_ref()) {
-        IdentityOutlook::Unaffected => Ok(()),
-        IdentityOutlook::CanMoveTo(holder) => {
-            say_err!("warning: the identity home has not moved; {holder} has the identity key.");
-            Ok(())
-        }
-        IdentityOutlook::Stranded => Err(format!(
-            "no Region that responds has the identity key, so IAM cannot change. Start {lost}, or \
-            run `meridian recover --lost {lost}`; then run `meridian region readmit`"
-        )),
-        IdentityOutlook::Unknown => Err(
-            "could not check whether a surviving Region can become the identity home. Repeat the \
-            command with --to for each surviving Region"
-                .into(),
-        ),
+fn print(report: &PromotionReport) {
+    let identity_key = report.identity_key.map(|key| key.to_string());
+    print_keys(&report.keys, identity_key.as_ref());
+    for (region, keys) in &report.promoted_elsewhere {
+        say!("In {region}, for the keys without a replica in the chosen Region:");
+        print_keys(keys, identity_key.as_ref());
+    }
+    if !report.access_keys.is_empty() {
+        say!("{}", report.access_keys);
     }
 }
 
-fn default_candidate(access: &Access, lost: Option<&Region>) -> Option<Region> {
-    let mut regions = access.data_regions();
-    regions.find(|region| Some(*region) != lost).cloned()
-}
-
-fn print_keys(keys: &[PromotedKey], identity_key: Option<&String>, access_keys: &str) {
+fn print_keys(keys: &[PromotedKey], identity_key: Option<&String>) {
     match keys.len() {
         0..=MOST_LINES => keys.iter().for_each(print_key),
         _ => {
@@ -300,9 +159,6 @@ fn print_keys(keys: &[PromotedKey], identity_key: Option<&String>, access_keys: 
         keys.len(),
         keys.iter().filter(|key| key.promoted).count()
     );
-    if !access_keys.is_empty() {
-        say!("{access_keys}");
-    }
 }
 
 fn print_key(key: &PromotedKey) {

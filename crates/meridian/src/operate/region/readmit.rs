@@ -5,7 +5,8 @@ use kms_admin::{
     admin_messages::RegionReadmitRequest,
     confirm::{ConfirmArgs, Cost},
 };
-use kms_os::say_err;
+use kms_os::verdict::Checks;
+use kms_procedures::serving;
 use kms_types::Region;
 
 use super::print_change;
@@ -14,7 +15,6 @@ use crate::{
     operate::{
         forecast::{After, print_outlook},
         patience::patiently,
-        serving,
         target::Target,
     },
 };
@@ -74,6 +74,7 @@ pub(super) async fn run(args: &ReadmitArgs) -> Result<(), Failure> {
         "Waiting for the other Regions.",
     )
     .await?;
+    let mut checks = Checks::default();
     for (region, other) in regions
         .iter()
         .filter(|it| !it.1.is_home && !it.1.is_witness)
@@ -87,10 +88,11 @@ pub(super) async fn run(args: &ReadmitArgs) -> Result<(), Failure> {
             None => Some("it does not respond".into()),
         };
         if let Some(why) = problem {
-            say_err!("warning: repeat this command later, so that {region} records it: {why}");
+            let why = format!("repeat this command later, so that {region} records it: {why}");
+            checks = checks.fail_if(true, why);
         }
     }
     print_change(&reply, args.json);
     print_outlook(access, After::OtherChange).await;
-    Ok(())
+    Ok(checks.conclude()?)
 }

@@ -1,8 +1,9 @@
 //! `meridian region registers`: a snapshot of what a Region has agreed on, without any material.
 
 use clap::Args;
-use kms_admin::{AdminClient, AdminError, admin_messages as messages};
+use kms_admin::admin_messages as messages;
 use kms_os::{error::io_error, file::write_output, say};
+use kms_procedures::registers::for_each;
 use kms_types::{KeyId, Region};
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -13,8 +14,6 @@ pub(super) const EXAMPLES: &str = "Examples:
   meridian region registers --in eu-west-1
   meridian region registers --in eu-west-1 --key mrk-0123...
   meridian region registers --in eu-west-1 --output registers.jsonl    one JSON object per line";
-/// Registers asked for at a time.
-const PAGE: u32 = 250;
 
 /// Flags of `region registers`.
 #[derive(Debug, Args)]
@@ -58,30 +57,6 @@ pub(super) async fn run(args: &RegistersArgs) -> Result<(), Failure> {
         });
     }
     Ok(())
-}
-
-/// Visits the register of `key`, or all. Each page comes from the state of its own moment, whose
-/// log index `visit` gets too.
-pub(super) async fn for_each(
-    mut node: AdminClient,
-    key: Option<KeyId>,
-    mut visit: impl FnMut(&messages::RegisterView, u64),
-) -> Result<(), AdminError> {
-    let key = key.map(|key| key.to_string()).unwrap_or_default();
-    let mut after = String::new();
-    loop {
-        let request = messages::RegionRegistersRequest {
-            after,
-            most: PAGE,
-            key: key.clone(),
-        };
-        let page = node.region_registers(request).await?;
-        page.registers.iter().for_each(|it| visit(it, page.index));
-        match page.registers.last().filter(|_| page.more) {
-            Some(last) => after = last.key.clone(),
-            None => return Ok(()),
-        }
-    }
 }
 
 fn as_json(register: &messages::RegisterView, index: u64) -> Value {

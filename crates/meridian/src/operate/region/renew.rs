@@ -4,13 +4,12 @@
 use clap::Args;
 use kms_admin::{AdminClient, admin_messages as messages};
 use kms_os::say;
+use kms_procedures::registers::{self, identity_key};
 use kms_types::Region;
 use serde_json::json;
 use std::path::PathBuf;
 
-use super::{
-    change::write_invitation, identities_ahead::identity_key, prepare::PreparedRegion, registers,
-};
+use super::{change::write_invitation, prepare::PreparedRegion};
 use crate::{failure::Failure, operate::target::Target};
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -96,10 +95,8 @@ async fn check_identity_home(leader: &mut AdminClient, renewed: &Region) -> Resu
     let Some(key) = identity_key(&status).filter(|_| status.identity_ready || has_third) else {
         return Ok(());
     };
-    let mut is_home = false;
-    let visit = |it: &messages::RegisterView, _| is_home = it.primary == renewed.as_str();
-    registers::for_each(leader.clone(), Some(key), visit).await?;
-    match is_home {
+    let register = registers::get(leader, key).await?;
+    match register.is_some_and(|it| it.primary == renewed.as_str()) {
         true => Err(Failure::Description(format!(
             "{renewed} is the identity home, so its restore would undo the IAM changes since its \
              backup. Run `meridian key promote {key} --in {}` with --kit first, or pass \

@@ -12,14 +12,12 @@ use kms_os::{
     span::Span,
     verdict::{CheckError, Checks},
 };
+use kms_procedures::serving::observe_when_ready;
 use kms_types::{Availability, Region};
 use meridian_local::region_notes::{MAX_DETAILED_REGIONS, is_in_sync};
 
 use super::health::{MissingRegions, Report};
-use crate::{
-    failure::Failure,
-    operate::{serving::observe_when_ready, target::Target},
-};
+use crate::{failure::Failure, operate::target::Target};
 
 /// Flags of `region status`.
 #[derive(Debug, Args)]

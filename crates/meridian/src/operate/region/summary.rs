@@ -6,6 +6,7 @@ use kms_os::{
     table::{Align, Table},
     verdict::Checks,
 };
+use kms_procedures::serving::observe_when_ready;
 use kms_types::Availability;
 use meridian_local::region_notes::{self, MAX_DETAILED_REGIONS};
 use serde::Serialize;
@@ -16,10 +17,7 @@ use super::{
     health::Report,
     status::{StatusArgs, collect, silence_is_bad},
 };
-use crate::{
-    failure::Failure,
-    operate::{forecast, serving::observe_when_ready},
-};
+use crate::{failure::Failure, operate::forecast};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   meridian status                                the local cluster

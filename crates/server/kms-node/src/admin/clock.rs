@@ -129,8 +129,8 @@ pub(super) async fn confirm(
     let difference_ms = shown.millis_since(seen).max(seen.millis_since(shown));
     if difference_ms > limits::MOST_CLOCK_STEP_MS {
         return Err(AdminError::Refused(
-            "the clocks no longer match the time that you confirmed: check `meridian region clock` \
-             again"
+            "the clocks no longer match the time that you confirmed, which without --clocks is that \
+             of your machine: check `meridian region clock` again"
                 .into(),
         ));
     }

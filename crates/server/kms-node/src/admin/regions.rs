@@ -505,7 +505,7 @@ impl Admin {
                     false => format!("No response from {}. ", names(silent).join(", ")),
                 };
                 Some(format!(
-                    "Nothing proves that. {silent}Make the identity home reachable, or promote a \
+                    "{silent}End any isolation or partition of the identity home, or promote a \
                      Region that you trust and that has the changes, or pass --accept-iam-loss"
                 ))
             }

@@ -78,6 +78,8 @@ impl Admin {
             identity_lost_changes: state.describe_undone_identities(),
             identity_unconfirmed: state.unconfirmed_identity_changes(),
             identity_position: Some(kms_state::encode(state.identity().position())),
+            access_keys_without_secret: Some(self.access_keys.count_without_secret(&state) as u64),
+            identity_former_homes: state.former_homes().map(ToString::to_string).collect(),
             identity_ready: state
                 .identity_key()
                 .is_some_and(|key| key.state(&self.config.region) == KeyState::Enabled),

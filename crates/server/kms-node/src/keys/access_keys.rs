@@ -170,9 +170,7 @@ impl AccessKeys {
         configured.retain(|secret| self.standing(state, secret).is_accepted());
         let unusable = state.identity().access_key_secrets().filter(|secret| {
             let own = state.region().and_then(|region| secret.regions.get(region));
-            let is_in_use = self.configured.contains(&secret.id)
-                || state.identity().access_key(&secret.id).is_some();
-            is_in_use
+            self.is_in_use(state, &secret.id)
                 && !own.is_some_and(|own| signing.iter().any(|key| key.verifying() == own.receiver))
                 && configured.iter().all(|known| known.id != secret.id)
                 && self
@@ -180,6 +178,28 @@ impl AccessKeys {
                     .is_none()
         });
         unusable.map(|secret| secret.id.clone()).collect()
+    }
+
+    fn is_in_use(&self, state: &State, id: &str) -> bool {
+        self.configured.contains(id) || state.identity().access_key(id).is_some()
+    }
+
+    /// Counts the access keys whose secrets this node cannot read or get. As the identity home, it
+    /// could neither renew them nor verify their requests to IAM's global Region.
+    pub(crate) fn count_without_secret(&self, state: &State) -> usize {
+        self.keyring.follow(state);
+        // A sealed node opens nothing, and has an alarm of its own.
+        if self.recovery.is_some() || self.keyring.current_domain_key().is_none() {
+            return 0;
+        }
+        let configured = self.renewable_secrets(state);
+        let secrets = state.identity().access_key_secrets();
+        let lacking = secrets.filter(|secret| {
+            self.is_in_use(state, &secret.id)
+                && configured.iter().all(|known| known.id != secret.id)
+                && self.with_env(|env| iam::lacks_secret(state, env, &secret.id))
+        });
+        lacking.count()
     }
 
     /// Returns the alarms about identities.
@@ -198,6 +218,16 @@ impl AccessKeys {
                 "this Region cannot verify access key {example} and {} others. If this lasts, repeat \
                  `meridian region promote` with --kit, or replace them",
                 others.len()
+            ));
+        }
+        if state.is_identity_home()
+            && let count @ 1.. = self.count_without_secret(state)
+        {
+            alarms.push(format!(
+                "the identity home lacks the secrets of {count} access keys, so their IAM requests \
+                 may fail, and they end on {}. Repeat `meridian region promote` or `region \
+                 failback` with --kit, or replace them",
+                last_day(state)
             ));
         }
         let mut open_roles = iam::roles_open_to_any_tenant(state);

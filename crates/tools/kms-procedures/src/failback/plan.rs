@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 pub(super) struct FailbackPlan {
     /// Whether any Region has recorded a promotion away from the target, even one that is undone.
     pub(super) has_record: bool,
+    /// Whether a Region is below the feature level that records promotions.
+    pub(super) lacks_level: bool,
     /// The keys to promote now, by their present primary.
     pub(super) ready: BTreeMap<Region, Vec<String>>,
     pub(super) skipped: BTreeMap<String, SkipReason>,
@@ -21,6 +23,20 @@ pub(super) enum SkipReason {
     Evicted,
     /// A later promotion has taken the key from the Region that took it from the target.
     MovedOn { holder: Region, primary: String },
+}
+
+/// Whether the target could take IAM requests as the identity home.
+#[derive(Debug)]
+pub(super) struct HomeReadiness {
+    /// The identity key.
+    pub(super) key: Option<String>,
+    /// The operator has the key that recovers the secrets of access keys.
+    pub(super) can_get_secrets: bool,
+    /// The target has all those secrets, as far as its identity records go.
+    pub(super) keeps_secrets: bool,
+    pub(super) has_newest_records: bool,
+    /// The present home has yet to repeat the revocations that the target had lost.
+    pub(super) awaits_repeats: bool,
 }
 
 impl FailbackPlan {
@@ -77,6 +93,25 @@ impl FailbackPlan {
         }
     }
 
+    /// Moves nothing until the identity home is known to work after its return. Returns `None` if
+    /// it would not.
+    pub(super) fn guarded(mut self, home: &HomeReadiness) -> Option<Self> {
+        let returns_home = home.key.as_ref().is_some_and(|key| {
+            self.ready.values().flatten().any(|it| it == key)
+                || self.skipped.get(key) == Some(&SkipReason::Behind)
+        });
+        // Newer records may bring access keys that only their writer can read, or the recovery key
+        // that the operator has.
+        let is_known = home.can_get_secrets || home.has_newest_records;
+        if returns_home && (home.awaits_repeats || !is_known) {
+            let held = std::mem::take(&mut self.ready).into_values().flatten();
+            self.skipped
+                .extend(held.map(|key| (key, SkipReason::Behind)));
+            return Some(self);
+        }
+        (!returns_home || home.can_get_secrets || home.keeps_secrets).then_some(self)
+    }
+
     /// Returns `true` if no skipped key is worth waiting for.
     pub(super) fn is_finished(&self) -> bool {
         self.skipped.values().all(|it| *it != SkipReason::Behind)
@@ -126,6 +161,34 @@ mod tests {
         ];
         assert_eq!(plan.skipped, skipped.into());
         assert!(!plan.is_finished());
+    }
+
+    #[test]
+    fn no_key_moves_before_the_returning_home_is_known_to_get_its_secrets_and_revocations() {
+        for stage in [Ready, Installing, Evicted, Returned, MovedOn] {
+            for case in 0..32 {
+                let bit = |at: u8| case >> at & 1 == 1;
+                let version = if bit(3) { "2" } else { "3" };
+                let before = plan(vec![
+                    register("identity", version, Some(("us-east-1", stage))),
+                    register("other", "2", Some(("us-east-1", Ready))),
+                ]);
+                let home = HomeReadiness {
+                    key: Some("identity".into()),
+                    can_get_secrets: bit(0),
+                    keeps_secrets: bit(1),
+                    has_newest_records: bit(2),
+                    awaits_repeats: bit(4),
+                };
+                let stays = matches!(stage, Evicted | Returned) || stage == MovedOn && bit(3);
+                let is_safe = stays || !bit(4) && (bit(0) || bit(1) && bit(2));
+                match before.guarded(&home) {
+                    Some(plan) if is_safe => assert!(!plan.ready.is_empty(), "{home:?}"),
+                    Some(plan) => assert!(plan.ready.is_empty() && !plan.is_finished(), "{home:?}"),
+                    None => assert!(!is_safe && home.has_newest_records, "{home:?}"),
+                }
+            }
+        }
     }
 
     #[test]

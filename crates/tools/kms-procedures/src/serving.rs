@@ -13,21 +13,23 @@ const READY_WAIT: Duration = Duration::from_secs(3);
 const READY_PAUSE: Duration = Duration::from_millis(250);
 
 /// One voting Region.
-pub(super) struct ServingRegion {
+pub struct ServingRegion {
     /// Its nodes that serve, starting with the leader.
-    pub(super) nodes: Vec<AdminClient>,
+    pub nodes: Vec<AdminClient>,
     /// Whether every member is among them.
-    pub(super) is_complete: bool,
+    pub is_complete: bool,
     /// Whether the operator has any of its addresses.
-    pub(super) is_known: bool,
-    pub(super) level: Level,
-    pub(super) is_home: bool,
-    pub(super) is_witness: bool,
+    pub is_known: bool,
+    /// Its feature level.
+    pub level: Level,
+    /// Whether it takes itself for the identity home.
+    pub is_home: bool,
+    /// Whether it only votes.
+    pub is_witness: bool,
 }
 
-pub(super) async fn regions(
-    access: &Access,
-) -> Result<BTreeMap<Region, ServingRegion>, OperatorError> {
+/// Returns every voter of the newest directory.
+pub async fn regions(access: &Access) -> Result<BTreeMap<Region, ServingRegion>, OperatorError> {
     let seen = observe_when_ready(access).await?;
     let directories = seen.views.iter().flat_map(|it| &it.directory);
     let newest = directories
@@ -63,7 +65,8 @@ pub(super) async fn regions(
     Ok(found)
 }
 
-pub(super) async fn observe_when_ready(access: &Access) -> Result<Observations, OperatorError> {
+/// Asks every node, and waits a moment for those that are not ready.
+pub async fn observe_when_ready(access: &Access) -> Result<Observations, OperatorError> {
     let began = Instant::now();
     loop {
         let seen = access.observe().await?;

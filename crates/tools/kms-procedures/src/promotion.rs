@@ -1,0 +1,389 @@
+//! Gives the keys of a lost Region, or one key, another primary (rules 7, 9 and 19).
+
+mod iam_changes;
+mod stale_primary;
+
+use kms_admin::{
+    AdminClient,
+    access::Access,
+    admin_messages::{
+        self as messages, RegisterView, cost_request::Command, region_promote_request::What,
+    },
+    confirm::ConfirmArgs,
+    deployment::DeploymentView,
+    operator::PromotedKey,
+};
+use kms_types::{KeyId, Region};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep};
+
+use crate::{ProcedureError, Remainder, home_secrets::HomeSecrets, registers, serving};
+
+/// Set for the commands of a drill under AWS's rules. It names the file that reports an attempt.
+pub const NO_PROMOTION_VARIABLE: &str = "MERIDIAN_DRILL_NO_PROMOTION";
+
+const CATCH_UP_WAIT: Duration = Duration::from_secs(10);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(200);
+
+/// The keys that a promotion moves.
+#[derive(Debug, Clone)]
+pub enum PromotionScope {
+    /// Every key whose primary is this Region.
+    Lost(Region),
+    /// One key.
+    Key(KeyId),
+}
+
+/// What the operator asks for.
+pub struct Promotion<'a> {
+    /// The deployment.
+    pub access: &'a Access,
+    /// The keys.
+    pub scope: PromotionScope,
+    /// The new primary; by default the first data Region that is not lost.
+    pub candidate: Option<Region>,
+    /// Proceeds without a majority of Regions.
+    pub is_unsafe: bool,
+    /// Moves the identity home although that undoes IAM changes.
+    pub accepts_iam_loss: bool,
+    /// Confirms an unsafe promotion.
+    pub confirm: &'a ConfirmArgs,
+    /// For a new identity home.
+    pub secrets: &'a HomeSecrets,
+}
+
+/// A promotion that is checked and confirmed.
+pub struct PreparedPromotion {
+    request: messages::RegionPromoteRequest,
+    report: PromotionReport,
+}
+
+/// What a promotion has done.
+#[derive(Debug, Default)]
+pub struct PromotionReport {
+    /// The results in the candidate.
+    pub keys: Vec<PromotedKey>,
+    /// The results in the Regions that took the keys of which the candidate has no replica.
+    pub promoted_elsewhere: BTreeMap<Region, Vec<PromotedKey>>,
+    /// The number of keys that still have the lost primary, by each Region that could take them.
+    pub keys_elsewhere: BTreeMap<String, u64>,
+    /// The id of the identity key.
+    pub identity_key: Option<KeyId>,
+    /// What the identity home says of its access keys.
+    pub access_keys: String,
+    /// The data Regions, other than a lost one, that had no say in a new home's IAM records.
+    pub silent: Vec<String>,
+    /// What is left to do.
+    pub remainders: Vec<Remainder>,
+}
+
+/// Fails in a command of a drill with AWS's rules, and tells that drill of the attempt.
+pub fn check_allowed() -> Result<(), ProcedureError> {
+    // The refusal stands even if the drill cannot be told.
+    match std::env::var_os(NO_PROMOTION_VARIABLE).map(std::fs::File::create_new) {
+        Some(_) => Err(ProcedureError::PromotionUnderAwsRules),
+        None => Ok(()),
+    }
+}
+
+impl PromotionScope {
+    /// Returns the Region that the operator has declared lost.
+    pub fn lost(&self) -> Option<&Region> {
+        match self {
+            Self::Lost(region) => Some(region),
+            Self::Key(_) => None,
+        }
+    }
+}
+
+impl Promotion<'_> {
+    /// Connects to the leader of the candidate.
+    pub async fn connect(&self) -> Result<AdminClient, ProcedureError> {
+        let mut others = self.access.data_regions();
+        match (
+            &self.candidate,
+            others.find(|it| Some(*it) != self.scope.lost()),
+        ) {
+            (None, Some(region)) => self.access.leader(Some(region)).await.map_err(|source| {
+                let region = region.clone();
+                ProcedureError::DefaultCandidate { region, source }
+            }),
+            (named, _) => Ok(self.access.leader(named.as_ref()).await?),
+        }
+    }
+
+    /// Runs all steps.
+    pub async fn run(&self) -> Result<PromotionReport, ProcedureError> {
+        let candidate = self.connect().await?;
+        let plan = self.prepare(candidate.clone()).await?;
+        self.execute(candidate, plan).await
+    }
+
+    /// Checks the request, and has it confirmed if it is unsafe. Changes nothing.
+    pub async fn prepare(
+        &self,
+        mut candidate: AdminClient,
+    ) -> Result<PreparedPromotion, ProcedureError> {
+        let status = candidate.status(Default::default()).await?;
+        let mut report = PromotionReport {
+            identity_key: registers::identity_key(&status),
+            ..PromotionReport::default()
+        };
+        let what = match &self.scope {
+            PromotionScope::Lost(lost) => {
+                check_is_known(&mut candidate, lost).await?;
+                What::LostRegion(lost.to_string())
+            }
+            PromotionScope::Key(key) => {
+                // An unsafe promotion is for when the other Regions cannot be reached.
+                if !self.is_unsafe {
+                    let known = stale_primary::await_newest(self.access, &candidate, &status, *key);
+                    report.remainders.extend(known.await?);
+                }
+                What::Key(key.to_string())
+            }
+        };
+        let mut request = messages::RegionPromoteRequest {
+            what: Some(what),
+            unsafe_without_majority: self.is_unsafe,
+            accept_iam_loss: self.accepts_iam_loss,
+            ..Default::default()
+        };
+        let command = Command::RegionPromote(request.clone());
+        request.confirmation = self.confirm.of_command(&mut candidate, command).await?;
+        Ok(PreparedPromotion { request, report })
+    }
+
+    /// Promotes the Region that `candidate` leads.
+    pub async fn execute(
+        &self,
+        mut candidate: AdminClient,
+        prepared: PreparedPromotion,
+    ) -> Result<PromotionReport, ProcedureError> {
+        let PreparedPromotion {
+            request,
+            mut report,
+        } = prepared;
+        report.keys = self.send(&mut candidate, &request, &mut report).await?;
+
+        // Keys have moved, so from here on a failure belongs in the report.
+        let mut home = candidate.clone();
+        if let Some(lost) = self.scope.lost().filter(|_| !self.is_unsafe) {
+            let rest = async {
+                self.promote_missed(&mut candidate, lost, &request, &mut report)
+                    .await?;
+                self.promote_elsewhere(lost, &request, &mut home, &mut report)
+                    .await
+            };
+            let failure = rest.await.err();
+            report
+                .remainders
+                .extend(failure.map(|error| Remainder::step_failed(&error)));
+        }
+        report.remainders.extend(report.keys_left());
+        let failure = self.finish_home(&mut home, &mut report).await.err();
+        report
+            .remainders
+            .extend(failure.map(|error| Remainder::step_failed(&error)));
+        Ok(report)
+    }
+
+    /// Returns the result for each key, and notes the rest of the response in `report`.
+    async fn send(
+        &self,
+        leader: &mut AdminClient,
+        request: &messages::RegionPromoteRequest,
+        report: &mut PromotionReport,
+    ) -> Result<Vec<PromotedKey>, ProcedureError> {
+        let mut request = request.clone();
+        if !self.accepts_iam_loss && !self.is_unsafe {
+            request.identities_ahead = iam_changes::find(self.access, leader, &self.scope).await?;
+        }
+        let reply = leader.region_promote(request).await?;
+        report.keys_elsewhere = reply
+            .keys_elsewhere
+            .into_iter()
+            .flat_map(|it| it.counts)
+            .collect();
+        if !reply.access_keys.is_empty() {
+            report.access_keys = reply.access_keys;
+        }
+        Ok(reply.keys.into_iter().map(PromotedKey::from).collect())
+    }
+
+    /// A candidate that has missed the move of the identity key to the lost Region has perhaps
+    /// missed others. This follows the first request, so that it does not delay a failover.
+    async fn promote_missed(
+        &self,
+        candidate: &mut AdminClient,
+        lost: &Region,
+        request: &messages::RegionPromoteRequest,
+        report: &mut PromotionReport,
+    ) -> Result<(), ProcedureError> {
+        let Some(key) = report
+            .identity_key
+            .filter(|_| report.home_result().is_none())
+        else {
+            return Ok(());
+        };
+        let status = candidate.status(Default::default()).await?;
+        let survivors = self.access.clone().without(lost);
+        let known = stale_primary::await_newest(&survivors, candidate, &status, key).await?;
+        report.remainders.extend(known);
+        let own = registers::get(candidate, key).await?;
+        if status.identity_ready && own.is_some_and(|own| own.primary == lost.as_str()) {
+            let second = self.send(candidate, request, report).await?;
+            report.keys.retain(|key| key.promoted);
+            report.keys.extend(second);
+        }
+        Ok(())
+    }
+
+    /// Promotes the Regions that have the other keys. Sets `home` if one takes the identity key.
+    async fn promote_elsewhere(
+        &self,
+        lost: &Region,
+        request: &messages::RegionPromoteRequest,
+        home: &mut AdminClient,
+        report: &mut PromotionReport,
+    ) -> Result<(), ProcedureError> {
+        if report.keys_elsewhere.is_empty() {
+            return Ok(());
+        }
+        let regions = serving::regions(&self.access.clone().without(lost)).await?;
+        for (region, serving) in regions {
+            // It would also take a key that was refused, which the operator has meant for another.
+            let is_next = report.results().all(|it| it.promoted)
+                && report.keys_elsewhere.contains_key(region.as_str());
+            let Some(mut leader) = serving.nodes.into_iter().next().filter(|_| is_next) else {
+                continue;
+            };
+            if !has_learned(&leader, lost, report).await? {
+                continue;
+            }
+            let had_home = report.home_result().is_some();
+            let keys = self.send(&mut leader, request, report).await?;
+            report.promoted_elsewhere.insert(region, keys);
+            if !had_home && report.home_result().is_some() {
+                *home = leader;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that IAM can change, if the promotion concerns the identity key.
+    async fn finish_home(
+        &self,
+        home: &mut AdminClient,
+        report: &mut PromotionReport,
+    ) -> Result<(), ProcedureError> {
+        match (
+            report.home_result().map(|it| it.promoted),
+            self.scope.lost(),
+        ) {
+            // The result of a refused key says what to do.
+            (Some(false), _) | (None, None) => return Ok(()),
+            (Some(true), lost) => {
+                let status = home.status(Default::default()).await?;
+                report.silent = iam_changes::silent_regions(&status, lost);
+            }
+            (None, Some(lost)) => {
+                let register = match report.identity_key {
+                    Some(key) => registers::get(home, key).await?,
+                    None => None,
+                };
+                let primary = register.map(|it| it.primary).unwrap_or_default();
+                if primary == lost.as_str() {
+                    let has_holder = !report.keys_elsewhere.is_empty();
+                    let stranded = Remainder::HomeStranded(lost.clone());
+                    report.remainders.extend((!has_holder).then_some(stranded));
+                    return Ok(());
+                }
+                // An earlier run may have moved the home to a third Region.
+                let status = home.status(Default::default()).await?;
+                if let Some(peer) = status.peer_regions.iter().find(|it| it.region == primary) {
+                    let mut regions = serving::regions(&self.access.clone().without(lost)).await?;
+                    regions.retain(|region, _| region.as_str() == primary);
+                    let Some(leader) = regions.into_values().flat_map(|it| it.nodes).next() else {
+                        let is_given = !matches!(self.secrets, HomeSecrets::None);
+                        let unchecked = Remainder::Unchecked {
+                            what: format!("the identity home, {primary}, takes IAM changes"),
+                            why: "it does not respond to this command".into(),
+                        };
+                        // With --admin, the command reaches no other Region.
+                        let applies = is_given || !iam_changes::is_heard(peer);
+                        report.remainders.extend(applies.then_some(unchecked));
+                        return Ok(());
+                    };
+                    *home = leader;
+                }
+            }
+        }
+        // Last, because a promotion must not wait for the right kit to be found.
+        let lacking = self
+            .secrets
+            .hand_over(self.access, home, &mut report.access_keys);
+        let lacking = lacking.await?;
+        report.remainders.extend(lacking);
+        Ok(())
+    }
+}
+
+impl PromotionReport {
+    fn results(&self) -> impl Iterator<Item = &PromotedKey> {
+        let elsewhere = self.promoted_elsewhere.values().flatten();
+        self.keys.iter().chain(elsewhere)
+    }
+
+    fn home_result(&self) -> Option<&PromotedKey> {
+        let key = self.identity_key?.to_string();
+        self.results().find(|result| result.key == key)
+    }
+
+    fn keys_left(&self) -> Vec<Remainder> {
+        // Each key is promoted by itself (rule 7), so some may have moved although others have not.
+        let refused = self.results().filter(|key| !key.promoted).count();
+        let keys = self.results().count();
+        let refused = (refused > 0).then_some(Remainder::KeysRefused { refused, keys });
+        let elsewhere = self.keys_elsewhere.iter();
+        let elsewhere = elsewhere.map(|(region, count)| Remainder::KeysElsewhere {
+            region: region.clone(),
+            count: *count,
+        });
+        refused.into_iter().chain(elsewhere).collect()
+    }
+}
+
+/// A misspelled Region has no keys, so its promotion would succeed and do nothing.
+async fn check_is_known(node: &mut AdminClient, lost: &Region) -> Result<(), ProcedureError> {
+    let DeploymentView { directory, .. } = DeploymentView::of(node).await?;
+    let mut removed = directory.removed.values();
+    match directory.voters.contains_key(lost) || removed.any(|it| it.region == *lost) {
+        true => Ok(()),
+        false => Err(ProcedureError::UnknownRegion {
+            region: lost.clone(),
+            known: directory.voters.keys().map(Region::to_string).collect(),
+        }),
+    }
+}
+
+/// Waits until a Region knows the promotions so far. It would otherwise take those keys as well.
+async fn has_learned(
+    leader: &AdminClient,
+    lost: &Region,
+    report: &PromotionReport,
+) -> Result<bool, ProcedureError> {
+    let moved = BTreeSet::from_iter(report.results().map(|it| it.key.clone()));
+    let is_stale = |it: &RegisterView| it.primary == lost.as_str() && moved.contains(&it.key);
+    let deadline = Instant::now() + CATCH_UP_WAIT;
+    while !registers::filter(leader, is_stale).await?.is_empty() {
+        if Instant::now() >= deadline {
+            return Ok(false);
+        }
+        sleep(CATCH_UP_PAUSE).await;
+    }
+    Ok(true)
+}

@@ -1,0 +1,73 @@
+//! What a procedure has left undone or unchecked.
+
+use kms_os::verdict::{CheckError, Checks};
+use kms_types::{NodeId, Region};
+
+/// One way in which the goal of a procedure is not known to hold. Its text says what to do.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum Remainder {
+    #[error("{refused} of {keys} keys were not promoted")]
+    KeysRefused { refused: usize, keys: usize },
+    #[error(
+        "{count} keys with a replica in {region} still have the lost primary: repeat the command \
+         with `--to {region}`"
+    )]
+    KeysElsewhere { region: String, count: u64 },
+    #[error("the failback is incomplete: {0} keys were skipped")]
+    KeysSkipped(usize),
+    #[error(
+        "cannot tell which keys were taken from {to}: {why}. To fail back by hand:
+  1. If a root secret was replaced below level 8, remove the old one from the files of {to}.
+  2. If {to} was evicted, readmit it and replicate its keys again.
+  3. Wait until `meridian region status --in {to}` shows the new identity home and `lag 0`.
+  4. Run `meridian region promote --lost HOLDER --to {to}`, with --kit, where HOLDER is the Region
+     that you promoted. This also moves the keys that always belonged to HOLDER"
+    )]
+    NoRecord { to: Region, why: &'static str },
+    #[error(
+        "no Region that responds has the identity key, so IAM cannot change. Start {0}, or run \
+         `meridian recover --lost {0}`; then run `meridian region readmit`"
+    )]
+    HomeStranded(Region),
+    #[error(
+        "{home} is the identity home, but lacks the secrets of {count} access keys. Their IAM \
+         requests may fail, and they end within 90 days: repeat the command with the registered \
+         --kit or the present --recovery-key, or replace them"
+    )]
+    SecretsMissing { home: String, count: u64 },
+    #[error(
+        "{count} IAM changes of {region} are still undone, as its alarm says. Repeat them, or run \
+         `meridian region accept-iam-loss --in {region}`"
+    )]
+    IamChangesLost { region: Region, count: usize },
+    #[error(
+        "cannot store the readmission of node {node}: {why}. Its backups may be taken for a \
+         removed node's until `meridian node promote {node}` succeeds"
+    )]
+    NotReadmitted { node: NodeId, why: String },
+    #[error(
+        "the members have changed, but the other Regions were not told: {0}. Run `meridian region \
+         link`"
+    )]
+    NotAnnounced(String),
+    #[error("a later step has failed, so repeat the command: {0}")]
+    StepFailed(String),
+    #[error("could not check whether {what}: {why}")]
+    Unchecked { what: String, why: String },
+}
+
+impl Remainder {
+    /// Succeeds only if nothing remains.
+    pub fn conclude(all: &[Self]) -> Result<(), CheckError> {
+        let add = |checks: Checks, remainder: &Self| match remainder {
+            Self::Unchecked { .. } => checks.skip_if(true, remainder.to_string()),
+            _ => checks.fail_if(true, remainder.to_string()),
+        };
+        all.iter().fold(Checks::default(), add).conclude()
+    }
+
+    pub(crate) fn step_failed(error: &dyn std::error::Error) -> Self {
+        Self::StepFailed(kms_os::error::explain(error))
+    }
+}
