@@ -50,7 +50,8 @@ class Kms(http.server.ThreadingHTTPServer):
             {"Arn": f"arn:aws:kms:{it}:{settings.ACCOUNT}:key/{key}", "Region": it} for it in (HOME, OTHER)
         )
         regions = {"PrimaryKey": primary, "ReplicaKeys": [replica]}
-        return {"KeyMetadata": {"KeyId": key, "KeyState": "Enabled", "MultiRegionConfiguration": regions}}
+        metadata = {"KeyId": key, "Arn": primary["Arn"], "KeyState": "Enabled", "MultiRegionConfiguration": regions}
+        return {"KeyMetadata": metadata}
 
     def run(self, home, *words):
         env = programs.environment(home) | {

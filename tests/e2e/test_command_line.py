@@ -14,7 +14,7 @@ from harness import settings
 from harness.clients import multi_region_key, refused, wait_primary
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
-from harness.identities import document, iam, keys_of, kms, policy, trust
+from harness.identities import document, iam, keys_of, kms, policy, session_of, sts, trust
 from reference.commands import help_text, walk
 
 FIRST, SECOND, THIRD = settings.REGIONS
@@ -189,3 +189,16 @@ def test_a_lost_region_is_reported_and_promoted_away_from(own):
     finally:
         own.start(THIRD)
         own.wait_ready()
+
+
+def test_explain_cannot_check_a_denial_by_a_session_policy(own, payments):
+    trusted = trust({"AWS": settings.ACCOUNT})
+    role = iam(own).create_role(RoleName="narrowed", AssumeRolePolicyDocument=trusted)["Role"]["Arn"]
+    iam(own).put_role_policy(RoleName="narrowed", PolicyName="kms", PolicyDocument=policy("kms:*"))
+    iam(own).create_user(UserName="job")
+    iam(own).put_user_policy(UserName="job", PolicyName="sts", PolicyDocument=policy("sts:AssumeRole"))
+    caller = sts(own, FIRST, keys_of(iam(own).create_access_key(UserName="job")))
+    session = session_of(caller.assume_role(RoleArn=role, RoleSessionName="job", Policy=policy("kms:ListKeys")))
+    refused(lambda: kms(own, FIRST, session).list_grants(KeyId=payments), "AccessDeniedException")
+    result = run(own, "authz", "explain", last_event(own, "ListGrants"))
+    assert result.returncode == 3 and result.stdout.startswith("allowed"), result.stderr

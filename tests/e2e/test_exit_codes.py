@@ -280,6 +280,12 @@ def test_a_rule_that_cannot_match_fails_the_check(binary, tmp_path):
     (tmp_path / "rules.json").write_text('{"source": ["aws.kms"], "detail": {"eventName": ["Decrpyt"]}}')
     done = meridian("audit", "watch", "--check", "--rules", tmp_path / "rules.json", check=False)
     assert done.returncode == BAD and "cannot match" in done.stderr and "valid" not in done.stdout
+    watching = meridian("audit", "watch", "--rules", tmp_path / "rules.json", check=False)
+    assert watching.returncode == BAD and "--accept-ineffective-rules" in watching.stderr
+
+
+def test_an_alias_that_no_region_has_is_bad(site):
+    assert site.run("key status alias/none", check=False, env=ENV).returncode == BAD
 
 
 @pytest.mark.parametrize(

@@ -121,7 +121,9 @@ def test_rotate_adds_one_key_to_a_file(cluster, tmp_path):
     for point in kill_points.each():
         path = copy_key_files(cluster, tmp_path / str(point.number)) / "root.key"
         before = keys(path)
-        assert interrupt(point, "root-key", "rotate", "--file", path).returncode == 0, point
+        done = interrupt(point, "root-key", "rotate", "--file", path)
+        # Offline, it cannot tell the key of an interrupted run from a retired one.
+        assert done.returncode == (3 if "no key was added" in done.stderr else 0), point
         assert keys(path)[1:] == before and names(path.parent) == {"root.key", "signing.key"}, point
 
 
@@ -132,7 +134,7 @@ def two_keys(directory: pathlib.Path) -> tuple[pathlib.Path, str]:
 
 
 def newest_name(path: pathlib.Path, *opener) -> str:
-    return json.loads(meridian("root-key", "rotate", "--file", path, "--json", *opener).stdout)["root_key"]
+    return json.loads(meridian("root-key", "rotate", "--file", path, "--json", *opener, check=False).stdout)["root_key"]
 
 
 def test_seal_ends_with_shares_that_open_the_file(binary, tmp_path):

@@ -89,8 +89,8 @@ def test_a_rotation_that_added_no_key_does_not_end_in_success(site):
 
     outdated = copy_files(site, node) / "root.key"
     shutil.copy(outdated, file)
-    offline = meridian("root-key", "rotate", "--file", file)
-    assert "not checked" in offline.stderr and "Copy it" not in offline.stdout
+    offline = meridian("root-key", "rotate", "--file", file, check=False)
+    assert offline.returncode == 3 and "not checked" in offline.stderr and "Copy it" not in offline.stdout
     assert "outdated" in site.fails("root-key", "rotate", "--file", original)
     assert "nothing was retired" in site.fails("root-key", "retire", "--file", file)
 

@@ -1,5 +1,6 @@
 """A user who passes no safety option leaks no secret, and recovers a Region no less strict than it was."""
 
+import datetime
 import pathlib
 import shutil
 import socket
@@ -14,6 +15,8 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
+from compat.stored.clock import Clock
+from harness import releases
 from harness.cluster import Cluster, meridian, wait_until
 from harness.production import EAST, Production, outcome
 
@@ -161,9 +164,62 @@ def test_a_restore_of_a_sealed_region_needs_a_seal_or_accepts_its_loss(binary, t
         assert "--unsealed" in site.fails(*restore) and not root_key.exists()
 
         seal = ["--new-passphrase-file", site.passphrase]
+        site.run("region", "prepare", EAST, "--output", prepared := site.path("prepared"))
+        shutil.copy(prepared / "root.key", root_key)
+        assert "other copies would open" in site.fails(*restore, *seal)
+        root_key.unlink()
         shares = sorted(pathlib.Path(site.json(*restore, *seal, "--new-shares", "2/3")["shares"]).glob("*.share"))
         copy = shutil.copy(root_key, tmp_path)
         assert "sealed" in root_key.read_text().splitlines()[0]
         site.run("root-key", "seal", "--file", copy, "--share", shares[0], "--share", shares[2], *seal)
         site.start(node)
         assert site.encrypt(EAST, key)
+
+
+def test_a_backup_that_does_not_record_its_seal_needs_a_decision(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}, binary=releases.binary("57ab45ca"), scheduled_backups=False) as site:
+        [node] = site.nodes
+        site.run("root-key", "seal", "--file", node.directory / "root.key", "--new-passphrase-file", site.passphrase)
+        site.back_up()
+        lose(site)
+        site.binary = binary
+        command = [*site.recover_command(EAST), "--output", site.path("refused")]
+        assert "--unsealed" in site.fails(*command, "--confirm", site.json(*command, check=False)["plan"]["id"])
+
+
+def test_a_labs_copy_does_not_pass_for_the_successor_of_a_region_that_ran_on(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        key, [production] = site.create_key(EAST), site.nodes
+        site.wait_for_backups()
+        operator = site.operator
+        production.kill()
+        site.recover(site.placed(EAST))
+        site.kill(EAST)
+        site.nodes, site.operator = [production], operator
+        site.start(production)
+        site.kms(EAST).create_alias(AliasName="alias/later", TargetKeyId=key)
+        site.back_up()
+        production.kill()
+        assert "--history" in site.fails(*site.recover_command(EAST))
+
+
+def test_a_jump_of_the_clocks_is_confirmed_only_if_the_operators_clock_agrees(binary, tmp_path, monkeypatch):
+    with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
+        site.kill(EAST)
+        later = Clock.starting_at(Clock().now() + datetime.timedelta(days=30), tmp_path)
+        with monkeypatch.context() as patch:
+            for name, value in later.environment.items():
+                patch.setenv(name, value)
+            site.start(*site.nodes)
+        confirm = ["region", "clock", "--confirm", EAST]
+        assert "no longer match" in site.fails(*confirm)
+        assert site.json(*confirm, "--clocks", site.json("region", "clock")["clocks"])["held_back_ms"] < 3_600_000
+
+
+def test_a_sync_does_not_default_to_aws_while_a_deployment_is_selected(binary, tmp_path):
+    # The proxy keeps a faulty build from reaching AWS.
+    env = {"HOME": str(tmp_path), "HTTPS_PROXY": "http://127.0.0.1:1", "AWS_EC2_METADATA_DISABLED": "true"}
+    env |= {"AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b", "MERIDIAN_OPERATOR": str(tmp_path)}
+    command = [binary, "key", "sync", "alias/a", "--from", EAST]
+    done = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+    assert done.returncode and "MERIDIAN_OPERATOR is set" in done.stderr, done.stderr

@@ -5,7 +5,7 @@ mod recorded;
 
 use clap::{Args, Subcommand};
 use kms_admin::admin_messages as messages;
-use kms_os::{error::io_error, say, table::escape_text};
+use kms_os::{error::io_error, say, table::escape_text, verdict::Checks};
 use kms_types::Region;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -116,7 +116,14 @@ pub async fn run(command: &AuthzCommand) -> Result<(), Failure> {
              or the cause is not in its record, such as a session policy."
         );
     }
-    Ok(())
+    let is_session = [":assumed-role/", ":federated-user/"]
+        .iter()
+        .any(|kind| reply.caller.contains(kind));
+    let checks = Checks::default().skip_if(
+        question.event_id.is_some() && reply.allowed && is_session,
+        "the policy and tags of the caller's session are not recorded, and may still deny it",
+    );
+    Ok(checks.conclude()?)
 }
 
 fn encryption_context_key(name: &str) -> String {

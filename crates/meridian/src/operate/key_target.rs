@@ -5,6 +5,7 @@ use kms_admin::access::Access;
 use kms_client::AwsEnvironment;
 use meridian_drift::ApiTarget;
 use meridian_local::{
+    commands::flags::OPERATOR_VARIABLE,
     credentials::root_credential,
     layout::{Cluster, DataDir},
 };
@@ -30,6 +31,10 @@ pub struct WithTarget<T: Args> {
 impl<T: Args> WithTarget<T> {
     pub(super) async fn target(&self) -> Result<ApiTarget, Failure> {
         let mut target = ApiTarget::from(AwsEnvironment::of_process());
+        let is_set = |name: &&str| std::env::var_os(name).is_some_and(|it| !it.is_empty());
+        target.ignored_variable = [OPERATOR_VARIABLE, "MERIDIAN_DATA_DIR"]
+            .into_iter()
+            .find(is_set);
         if let Some(dir) = &self.data_dir {
             let dir = DataDir::new(dir)?;
             let cluster = Cluster::open(&dir)?;

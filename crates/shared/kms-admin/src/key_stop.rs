@@ -45,6 +45,9 @@ pub enum KeyStopError {
     /// No Region could resolve the name.
     #[error("cannot find the key, so nothing was changed: {}", list(.0))]
     Unresolved(Vec<String>),
+    /// Every Region responded, and none has the alias.
+    #[error("cannot find the key, so nothing was changed: no Region has `{}`", .0.escape_debug())]
+    UnknownAlias(String),
     /// Every Region responded, and none has the key.
     #[error("no Region has key `{0}`, so nothing was changed")]
     NotFound(KeyId),
@@ -345,6 +348,7 @@ async fn resolve(
     }
     let mut responses: Vec<NodeResponse> = Vec::new();
     let mut failures = Vec::new();
+    let mut without_alias = 0;
     let mut wait_until = deadline + ALIAS_GRACE;
     while let Ok(Some((contact, result))) = timeout_at(wait_until, queries.next()).await {
         match result {
@@ -366,8 +370,16 @@ async fn resolve(
                     contact, &error,
                 )]));
             }
-            Err(error) => failures.push(describe_failure(contact, &error)),
+            Err(error) => {
+                let is_absent = matches!(error, AdminError::NoSuchAlias(_));
+                // One node, named by its address, does not speak for the other Regions.
+                without_alias += usize::from(is_absent && contact.region.is_some());
+                failures.push(describe_failure(contact, &error));
+            }
         }
+    }
+    if without_alias > 0 && without_alias == contacts.len() {
+        return Err(KeyStopError::UnknownAlias(name.to_owned()));
     }
     let keys: BTreeSet<_> = responses
         .iter()

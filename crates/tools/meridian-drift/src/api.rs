@@ -36,6 +36,8 @@ pub struct ApiTarget {
     pub environment: AwsEnvironment,
     /// The endpoints of a named deployment, by Region. No request goes anywhere else.
     pub serving: Option<RegionEndpoints>,
+    /// A variable that selects a deployment for other commands. Its user does not mean AWS.
+    pub ignored_variable: Option<&'static str>,
 }
 
 impl From<AwsEnvironment> for ApiTarget {
@@ -43,6 +45,7 @@ impl From<AwsEnvironment> for ApiTarget {
         Self {
             environment,
             serving: None,
+            ignored_variable: None,
         }
     }
 }
@@ -56,6 +59,7 @@ pub(crate) struct KmsApi {
     credentials: Credentials,
     endpoints: BTreeMap<Option<String>, String>,
     serving: Option<RegionEndpoints>,
+    ignored_variable: Option<&'static str>,
     clients: RefCell<BTreeMap<String, Client>>,
     queues: RefCell<BTreeMap<String, Rc<ThrottleQueue>>>,
 }
@@ -74,6 +78,7 @@ impl KmsApi {
                 .map(|(region, url)| (region.as_deref().map(str::to_lowercase), url.clone()))
                 .collect(),
             serving: target.serving,
+            ignored_variable: target.ignored_variable,
             clients: RefCell::default(),
             queues: RefCell::default(),
         }
@@ -165,9 +170,18 @@ impl KmsApi {
             });
         }
         let named = self.endpoints.get(&Some(region.to_owned()));
-        match named.or(self.endpoints.get(&None)) {
-            Some(url) => Ok(url.clone()),
-            None => Ok(self.environment.endpoint(&KMS, region)?),
+        match (named.or(self.endpoints.get(&None)), self.ignored_variable) {
+            (Some(url), _) => Ok(url.clone()),
+            (None, Some(name)) if self.environment.configured_endpoints(&KMS)?.is_empty() => {
+                Err(Error::NoEndpoint {
+                    region: region.to_owned(),
+                    reason: format!(
+                        "{name} is set, but this command would call AWS. Pass --operator or \
+                         --data-dir, or unset it"
+                    ),
+                })
+            }
+            (None, _) => Ok(self.environment.endpoint(&KMS, region)?),
         }
     }
 

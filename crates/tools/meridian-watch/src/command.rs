@@ -39,6 +39,9 @@ pub struct WatchArgs {
     /// Check that the rules are valid and can match, and exit.
     #[arg(long)]
     check: bool,
+    /// Watch although a rule cannot match, and so misses its events.
+    #[arg(long, conflicts_with = "check")]
+    accept_ineffective_rules: bool,
     #[command(flatten)]
     sink: SinkArgs,
     /// The file that stores progress, so that a restart misses nothing.
@@ -106,10 +109,12 @@ pub async fn run(
                 }
             },
         );
-        return match warnings.is_empty() {
-            true => Ok(()),
-            false => Err(Error::IneffectiveRules),
-        };
+    }
+    if !warnings.is_empty() && !args.accept_ineffective_rules {
+        return Err(Error::IneffectiveRules);
+    }
+    if args.check {
+        return Ok(());
     }
     let mut regions: Vec<_> = args
         .regions

@@ -12,7 +12,10 @@ pub enum Error {
         column: usize,
         message: String,
     },
-    #[error("the rules would miss events; correct what the warnings name")]
+    #[error(
+        "the rules would miss events; correct what the warnings name, or watch with \
+         --accept-ineffective-rules"
+    )]
     IneffectiveRules,
     #[error("another watcher is using `{}`; give each its own --checkpoint", .0.display())]
     CheckpointInUse(PathBuf),

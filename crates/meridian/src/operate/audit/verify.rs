@@ -31,6 +31,10 @@ pub struct VerifyArgs {
     /// Accept that this log is missing, for example after a disk failure; may be repeated.
     #[arg(long, value_name = "REGION-NODE-ID")]
     lost: Vec<LogName>,
+    /// Accept records that have no stored hashes, and so are not verified: the newest in a copy of
+    /// a busy log, and those that are older than the other Regions' retention.
+    #[arg(long)]
+    accept_unverified: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -70,7 +74,8 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
     let mut is_behind = false;
     // The newest records of a node may not have reached another Region yet.
     let has_new_records = report.judged.iter().any(|log| log.verdict.not_covered > 0);
-    if args.logs.are_all() && (report.has_unchecked_records || has_new_records) {
+    let awaits_hashes = has_new_records && !args.accept_unverified;
+    if awaits_hashes || args.logs.are_all() && report.has_unchecked_records {
         thread::sleep(UNTIL_REMEMBERED);
         let earlier = std::mem::replace(&mut report, Report::of(args)?);
         is_behind = earlier.judged.iter().any(|before| {
@@ -87,6 +92,7 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
         true => report.has_unchecked_records || !report.absent.is_empty() || logs().len() == 0,
         false => !report.not_remembered.is_empty(),
     };
+    let has_old_records = logs().any(|log| log.verdict.forgotten > 0);
     let is_changed = logs().any(|log| !sentences(log).is_empty() || is_planted(log));
     let checks = Checks::default()
         .fail_if(
@@ -94,8 +100,13 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
             "the audit records do not match their stored hashes",
         )
         .skip_if(
-            lacks_hashes || is_behind,
+            lacks_hashes,
             "no other Region stores hashes of some audit records, so they could not be verified",
+        )
+        .skip_if(
+            (is_behind || has_old_records) && !args.accept_unverified,
+            "no other Region stores hashes of the newest or oldest records; --accept-unverified \
+             accepts that",
         );
     Ok(checks.conclude()?)
 }

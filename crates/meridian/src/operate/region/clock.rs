@@ -2,7 +2,7 @@
 
 use clap::Args;
 use kms_admin::admin_messages as messages;
-use kms_os::{say, span::Span};
+use kms_os::{say, span::Span, system::now};
 use kms_types::{Region, Timestamp};
 use serde_json::json;
 
@@ -19,8 +19,8 @@ pub struct ClockArgs {
     /// due then take effect.
     #[arg(long, value_name = "REGION")]
     confirm: Option<Region>,
-    /// The time of the clocks that a run without --confirm has shown. The confirmation is refused
-    /// if they differ from it by more than an hour [default: whatever they show now].
+    /// The correct time. The confirmation is refused if the Region's clocks differ from it by more
+    /// than an hour [default: this machine's time; in a local cluster, the Region's].
     #[arg(long, value_name = "TIME", requires = "confirm", value_parser = parse_time)]
     clocks: Option<Timestamp>,
     /// The Region [default: that of --admin, or a local cluster's first].
@@ -35,17 +35,23 @@ pub struct ClockArgs {
 
 /// Runs the command.
 pub(super) async fn run(args: &ClockArgs) -> Result<(), Failure> {
-    let mut leader = args.access.open()?.leader(args.region.as_ref()).await?;
+    let access = args.access.open()?;
+    let mut leader = access.leader(args.region.as_ref()).await?;
     let current = leader.clock(messages::ClockRequest {}).await?;
+    // A local cluster's clocks differ from this machine's only on purpose.
+    let default_ms = match access.local() {
+        Some(_) => current.calendar_ms,
+        None => now().as_millis(),
+    };
     let reply = match &args.confirm {
         Some(region) => {
             let request = messages::ConfirmClockRequest {
                 confirmation: region.to_string(),
-                calendar_ms: args
-                    .clocks
-                    .map_or(current.calendar_ms, Timestamp::as_millis),
+                calendar_ms: args.clocks.map_or(default_ms, Timestamp::as_millis),
             };
-            leader.confirm_clock(request).await?
+            // Without --confirm this is a query, for which a refusal would be "could not check".
+            let confirmed = leader.confirm_clock(request).await;
+            confirmed.map_err(|error| Failure::Description(error.to_string()))?
         }
         None => current,
     };

@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 use kms_admin::{OperatorError, admin_messages::NodeStatus};
-use kms_os::{say, say_err, system::OsEntropy};
+use kms_os::{say, say_err, system::OsEntropy, verdict::Checks};
 use kms_rootkey::{FileProvider, RootKeyProvider};
 use meridian_local::layout::{Cluster, DataDir};
 use serde_json::json;
@@ -116,12 +116,13 @@ async fn prepare(file: &FileProvider, args: &RegionArgs) -> Result<(), Failure> 
              When all have it:\n  meridian root-key retire --file {path} --admin ..."
         );
     });
-    Ok(())
+    let checks = Checks::default().skip_if(!is_checked, "no key was added");
+    Ok(checks.conclude()?)
 }
 
 enum FileCheck {
     Planned(RotationPlan),
-    /// Why the file's Region could not be asked. That is no error: the command works offline.
+    /// Why the file's Region could not be asked.
     NotChecked(String),
 }
 
