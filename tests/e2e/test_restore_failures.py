@@ -2,6 +2,7 @@
 
 import json
 import os
+import pathlib
 import re
 import shutil
 import subprocess
@@ -111,7 +112,8 @@ def test_an_older_state_is_restored_only_by_the_plan_that_showed_it(site, folder
 def bucket(site, folder):
     site.renew_identity(folder, "--key", site.key)
     with s3.S3() as server:
-        server.objects.update({f"kms/{path.name}": path.read_bytes() for path in folder.iterdir()})
+        files = filter(pathlib.Path.is_file, folder.rglob("*"))
+        server.objects.update({f"kms/{path.relative_to(folder)}": path.read_bytes() for path in files})
         yield server
 
 
