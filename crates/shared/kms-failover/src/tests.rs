@@ -153,6 +153,16 @@ fn a_policy_with_only_the_home_arn_gets_the_replica_as_its_fix() {
 }
 
 #[test]
+fn a_missing_tag_behind_the_home_arn_gets_both_fixes() {
+    let mut statement = allow(&arn(HOME));
+    statement["Condition"] = json!({ "StringEquals": { "aws:ResourceTag/team": "shop" } });
+    let tagged = key_with("tags", json!({ "team": "shop" }));
+    let both = deployment(&[statement], &[(HOME, tagged), (OTHER, key(&[]))]);
+    let fixes = commands(&replay_one(&both));
+    assert!(fixes.contains("tag-resource") && fixes.contains("put-role-policy"));
+}
+
+#[test]
 fn one_survivor_that_serves_the_request_is_enough() {
     let copies = [(HOME, key(&[])), (OTHER, key(&[])), (THIRD, denying_key())];
     let found = replay_one(&deployment(&[allow("*")], &copies));

@@ -182,8 +182,8 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
         let Some(model) = model else {
             return not_allowed_by(&policy.place);
         };
-        let unmet = self.unmet_key(model);
-        if let Some(obstacle) = unmet.as_deref().and_then(|key| self.missing_attribute(key)) {
+        let unmet = self.unmet_key(&model.policy, model.position);
+        if let Some(obstacle) = self.attribute_for(model, unmet.as_deref()) {
             return Obstacle {
                 statement: Some(model.clone()),
                 ..obstacle
@@ -226,8 +226,8 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
     }
 
     fn missing_permission(&self, model: &Cited) -> Result<Obstacle, Doubt> {
-        let unmet = self.unmet_key(model);
-        let obstacle = match unmet.as_deref().and_then(|key| self.missing_attribute(key)) {
+        let unmet = self.unmet_key(&model.policy, model.position);
+        let obstacle = match self.attribute_for(model, unmet.as_deref()) {
             Some(obstacle) => obstacle,
             None => {
                 let place = &model.policy.place;
@@ -280,6 +280,20 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
             _ => statement.set("Condition", kept),
         }
         statement
+    }
+
+    /// A trace ends at a statement's first miss, so a Region's ARN can hide a missing tag or alias.
+    fn attribute_for(&self, model: &Cited, unmet: Option<&str>) -> Option<Obstacle> {
+        let hidden = || {
+            let place = &model.policy.place;
+            let statement = self.for_this_replica(self.widened(model.json()), place);
+            let document = document::with_statements(&Value::Null, vec![statement]);
+            let key = self.unmet_key(&Compiled::new(place.clone(), document).ok()?, 0)?;
+            self.missing_attribute(&key)
+        };
+        unmet
+            .and_then(|key| self.missing_attribute(key))
+            .or_else(hidden)
     }
 
     /// A policy that goes by tags or aliases is right, and the replica lacks them.
@@ -376,11 +390,11 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
     }
 
     /// The condition key that keeps a statement from applying after the loss.
-    fn unmet_key(&self, model: &Cited) -> Option<String> {
-        let traces = self.after.trace(&model.policy, &self.after.conditions());
+    fn unmet_key(&self, policy: &Rc<Compiled>, position: usize) -> Option<String> {
+        let traces = self.after.trace(policy, &self.after.conditions());
         let (_, trace) = traces
             .into_iter()
-            .find(|(cited, _)| cited.position == model.position)?;
+            .find(|(cited, _)| cited.position == position)?;
         match trace.miss? {
             Miss::Condition { key, .. } => Some(key.to_lowercase()),
             Miss::Action | Miss::Principal | Miss::Resource | Miss::Undecided => None,
