@@ -216,3 +216,24 @@ groups:
         for: 1d
         labels: {severity: ticket}
         annotations: {summary: A replaced root key has not been retired.}
+      - alert: MeridianAlarm
+        expr: |
+          meridian_node_alarms > 0
+            or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianAlarm"}) and on (job, instance) up == 0)
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: The node has an alarm. Run meridian status.}
+      - alert: MeridianMemberNotPinned
+        expr: |
+          meridian_node_members_unpinned > 0
+            or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianMemberNotPinned"}) and on (job, instance) up == 0)
+        for: 15m
+        labels: {severity: ticket}
+        annotations: {summary: A member's key is not pinned. Start or upgrade that node.}
+      - alert: MeridianRewrapStuck
+        expr: |
+          (meridian_domain_key_materials_waiting > 0 and delta(meridian_domain_key_materials_waiting[30m]) >= 0)
+            or (max without (alertname, alertstate, severity) (ALERTS{alertname="MeridianRewrapStuck"}) and on (job, instance) up == 0)
+        for: 30m
+        labels: {severity: ticket}
+        annotations: {summary: Some key material cannot be rewrapped. Read the leader's log.}

@@ -336,7 +336,7 @@ async fn only_region(archive: &Archive) -> Result<Region, Failure> {
 
 /// The private half of a recipient's key.
 pub(crate) fn read_key(path: &Path) -> Result<RecoveryKey, Failure> {
-    let none = || Failure::NoRecoveryKey(path.to_owned());
+    let none = || Failure::from(kms_procedures::KeyError::NoRecoveryKey(path.to_owned()));
     let text = Zeroizing::new(read_secret(path)?);
     let mut seed = Zeroizing::new([0; 32]);
     hex::decode_to_slice(text.trim(), seed.as_mut_slice()).map_err(|_| none())?;

@@ -1,36 +1,21 @@
-//! `meridian cert`: the certificates of a deployment's nodes and operators. The authority's key
-//! lies on an operator's machine, and on no node; only `cert revoke` contacts anybody.
-
-pub(crate) mod trust;
+//! `meridian cert`.
 
 use clap::{Args, Subcommand};
-use futures::future::join_all;
-use kms_admin::{AdminClient, admin_messages as messages, deployment::DeploymentView, operator_of};
-use kms_os::{
-    error::{cannot_create, io_error},
-    file::{replace_private, secret_dir},
-    say,
-    system::now,
-    verdict::Checks,
+use kms_os::{error::cannot_create, file::secret_dir, say, system::now, verdict::Checks};
+use kms_pki::authority::{Authority, Issued, PkiError, hosts::HostAuthority};
+use kms_procedures::{
+    certificates::{self, CertificateSummary},
+    kit::trust::OfflineTrust,
 };
-use kms_pki::{
-    authority::{Authority, Issued, PkiError, hosts::HostAuthority},
-    certificate_owner, end_of_certificate,
-};
-use kms_region::{Order, OrderedAction};
-use kms_state::{DeploymentFact, Level};
 use kms_types::{NodeId, Region, Timestamp};
-use serde::Serialize;
-use serde_json::{Value, json};
-use std::{
-    fs,
-    net::IpAddr,
-    path::{Path, PathBuf},
+use meridian_local::commands::flags::OPERATOR_VARIABLE;
+use serde_json::json;
+use std::{net::IpAddr, path::PathBuf};
+
+use crate::{
+    failure::Failure,
+    operate::{notify, target::Target},
 };
-
-use crate::{failure::Failure, operate::target::Target};
-
-const DAY_MS: u64 = 86_400_000;
 
 /// Commands of `meridian cert`.
 #[derive(Debug, Subcommand)]
@@ -243,24 +228,26 @@ pub async fn run(command: &CertCommand) -> Result<(), Failure> {
             .run(&args.name, |authority, now| authority.issue_operator(now)),
         CertCommand::Api(args) => api(args),
         CertCommand::ApiAuthority(args) => api_authority(args),
-        CertCommand::Renew(args) => renew_all(args),
+        CertCommand::Renew(args) => {
+            certificates::renew(&offline_trust(), &args.ca_dir, &args.certificates)?;
+            print(args.json, &args.certificates)
+        }
         CertCommand::Status(args) => status(args),
     }
 }
 
-fn load(dir: &Path) -> Result<Authority, Failure> {
-    let mut what = format!("certificates with the authority in `{}`", dir.display());
-    if dir.join(crate::kit::file::FILE).exists() && !dir.join("ca.key").exists() {
-        what.push_str(" until `meridian kit unpack` has taken it out of the recovery kit");
+pub(crate) fn offline_trust() -> OfflineTrust {
+    OfflineTrust {
+        operator_dir: std::env::var_os(OPERATOR_VARIABLE).map(PathBuf::from),
+        notify,
     }
-    Ok(Authority::load(dir).map_err(cannot_create(what))?)
 }
 
 fn authority(args: &AuthorityArgs) -> Result<(), Failure> {
     secret_dir(&args.output)?;
     let made = Authority::generate(now()).and_then(|authority| authority.write(&args.output));
     made.map_err(cannot_create("the authority"))?;
-    let views = View::all(&[args.output.join("ca.pem")])?;
+    let views = CertificateSummary::all(&[args.output.join("ca.pem")])?;
     say::answer(args.json, &views, || {
         say!(
             "the authority is in `{}`: `ca.pem` goes to every node and operator, `ca.key` stays \
@@ -294,211 +281,46 @@ impl IssueArgs {
         name: &str,
         issue: impl FnOnce(&Authority, Timestamp) -> Result<Issued, PkiError>,
     ) -> Result<(), Failure> {
-        let authority = load(&self.ca_dir)?;
-        trust::check_offline(&authority, &self.output, None)?;
-        secret_dir(&self.output)?;
-        let issued = issue(&authority, now()).and_then(|issued| issued.write(&self.output, name));
-        issued.map_err(cannot_create(format!("the certificate `{name}`")))?;
-        print(self.json, &[self.output.join(format!("{name}.pem"))])
+        let path = certificates::issue(&offline_trust(), &self.ca_dir, &self.output, name, issue)?;
+        print(self.json, &[path])
     }
-}
-
-fn renew_all(args: &RenewArgs) -> Result<(), Failure> {
-    // If one certificate is refused, none is changed.
-    let renewed = args
-        .certificates
-        .iter()
-        .map(|path| Ok((path, renew(&args.ca_dir, path)?)));
-    for (path, issued) in renewed.collect::<Result<Vec<_>, Failure>>()? {
-        replace_private(path, issued.certificate_pem.as_bytes())?;
-    }
-    print(args.json, &args.certificates)
-}
-
-fn renew(ca_dir: &Path, path: &Path) -> Result<Issued, Failure> {
-    let key = path.with_extension("key");
-    let text = |path: &Path| kms_os::file::read_to_string(path).map_err(io_error("read", path));
-    let earlier = Issued {
-        certificate_pem: text(path)?,
-        key_pem: text(&key)?,
-    };
-    let renewed = match certificate_owner(earlier.certificate_pem.as_bytes()) {
-        Some(_) => {
-            let authority = load(ca_dir)?;
-            trust::check_offline(
-                &authority,
-                &path.with_file_name(""),
-                Some(&earlier.certificate_pem),
-            )?;
-            authority.renew(&earlier, now())
-        }
-        None => HostAuthority::load(ca_dir).and_then(|authority| authority.renew(&earlier, now())),
-    };
-    let renewed = renewed.map_err(cannot_create(format!(
-        "a replacement for `{}`",
-        path.display()
-    )))?;
-    Ok(renewed)
 }
 
 async fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
-    let path = &args.certificate;
-    let text = kms_os::file::read(path).map_err(io_error("read", path))?;
-    let key = operator_of(&text).ok_or_else(|| Failure::NoOperator(path.clone()))?;
-    let access = args.access.open()?;
-    // Who revokes the own certificate could not repeat the command for a Region that was away.
-    if access.operator().is(&key.0) {
-        return Err(Failure::OwnCertificate);
-    }
-    let known: Vec<Option<Region>> = access
-        .regions()
-        .map(|(name, _)| Some(name.clone()))
-        .collect();
-    let regions = match known.is_empty() {
-        true => vec![None],
-        false => known,
-    };
-    let request = messages::RevokeOperatorRequest {
-        key: key.0.to_vec(),
-    };
-    // One time for all Regions, so that they agree on which orders stay valid.
-    let issued_at = now();
-    let is_passed_on = std::cell::Cell::new(false);
-    let asked = regions.iter().map(async |region| {
-        let revoke = async |leader: &mut AdminClient| {
-            let status = leader.status(messages::StatusRequest::default()).await?;
-            if Level::from(status.level) < Level::DEPLOYMENT_ORDERS {
-                return Ok(leader.revoke_operator(request.clone()).await?.summary);
-            }
-            let action = OrderedAction::Deployment(DeploymentFact::Revocation(key));
-            let order = DeploymentView::of(leader).await?.order(action);
-            let order = leader.sign_order(&Order { issued_at, ..order })?;
-            DeploymentView::after(leader, Some(order)).await?;
-            is_passed_on.set(true);
-            Ok(format!(
-                "`{}` has revoked this operator's access",
-                status.region
-            ))
-        };
-        let done = access.command(region.as_ref(), revoke).await;
-        let region = region.as_ref().map(Region::to_string).unwrap_or_default();
-        (
-            region,
-            done.map_err(|failure| kms_os::error::explain(&failure)),
-        )
+    let report = certificates::revoke(&args.access.open()?, &args.certificate).await?;
+    let answer = report.regions.iter().map(|(region, result)| {
+        let (Ok(summary) | Err(summary)) = result;
+        json!({ "region": region, "revoked": result.is_ok(), "summary": summary })
     });
-    let mut done = join_all(asked).await;
-    if done.iter().any(|(_, done)| done.is_ok()) {
-        for region in access.unlisted_regions(&access.views().await?) {
-            let why = Failure::UnlistedRegion(region.clone()).explain();
-            done.push((region, Err(why)));
-        }
-    }
-    let answer: Vec<Value> = done
-        .iter()
-        .map(|(region, done)| match done {
-            Ok(summary) => json!({ "region": region, "revoked": true, "summary": summary }),
-            Err(why) => json!({ "region": region, "revoked": false, "summary": why }),
-        })
-        .collect();
-    say::answer(args.json, &answer, || {
-        for (region, done) in &done {
-            match done {
+    let is_partial = report.regions.iter().any(|(_, result)| result.is_err());
+    say::answer(args.json, &Vec::from_iter(answer), || {
+        for (region, result) in &report.regions {
+            match result {
                 Ok(summary) => say!("{summary}"),
                 Err(why) => say!("`{region}` STILL ACCEPTS this operator: {why}"),
             }
         }
-        if is_passed_on.get() && done.iter().any(|(_, done)| done.is_err()) {
+        if report.is_passed_on && is_partial {
             say!("The other Regions pass the revocation on as soon as they are in contact.");
         }
     });
-    match done.iter().all(|(_, done)| done.is_ok()) {
-        true => Ok(()),
-        false => Err(Failure::NotRevoked),
-    }
+    let why = "the certificate is not revoked everywhere: repeat the command";
+    Ok(Checks::default().fail_if(is_partial, why).conclude()?)
 }
 
-/// One certificate, for people and for programs.
-#[derive(Debug, Serialize)]
-struct View {
-    file: PathBuf,
-    owner: Option<String>,
-    ends: String,
-    days_left: u64,
-    expired: bool,
-}
-
-impl View {
-    /// None for a file that holds no certificate, as keys do.
-    fn read(path: &Path) -> Result<Option<Self>, Failure> {
-        let text = kms_os::file::read(path).map_err(io_error("read", path))?;
-        let end = end_of_certificate(&text);
-        if end.is_none() && !String::from_utf8_lossy(&text).contains(" KEY-----") {
-            let reason = "it is damaged, or is not a certificate in PEM";
-            let reason = std::io::Error::new(std::io::ErrorKind::InvalidData, reason);
-            return Err(io_error("read", path)(reason).into());
-        }
-        Ok(end.map(|end| Self {
-            file: path.to_owned(),
-            owner: certificate_owner(&text).map(|owner| owner.to_string()),
-            ends: end.to_rfc3339(),
-            days_left: end.millis_since(now()) / DAY_MS,
-            expired: end <= now(),
-        }))
-    }
-
-    /// Those of the files that hold a certificate.
-    fn all(paths: &[PathBuf]) -> Result<Vec<Self>, Failure> {
-        let views = paths.iter().map(|path| Self::read(path));
-        Ok(views
-            .collect::<Result<Vec<_>, Failure>>()?
-            .into_iter()
-            .flatten()
-            .collect())
-    }
-
-    fn line(&self) -> String {
-        let owner = self.owner.as_deref().unwrap_or("no node or operator");
-        let file = self.file.display();
-        if self.expired {
-            return format!("{file}  {owner}  EXPIRED on {}", self.ends);
-        }
-        let left = match self.days_left {
-            0 => "less than a day".to_owned(),
-            days => format!("{days} days"),
-        };
-        format!("{file}  {owner}  expires {}, {left} left", self.ends)
-    }
-}
-
-/// Whose these are, and when they end.
 fn print(as_json: bool, paths: &[PathBuf]) -> Result<(), Failure> {
-    print_views(as_json, &View::all(paths)?);
+    print_views(as_json, &CertificateSummary::all(paths)?);
     Ok(())
 }
 
-fn print_views(as_json: bool, views: &[View]) {
+fn print_views(as_json: bool, views: &[CertificateSummary]) {
     say::answer(as_json, &views, || {
-        views.iter().for_each(|view| say!("{}", view.line()));
+        views.iter().for_each(|view| say!("{view}"));
     });
 }
 
 fn status(args: &StatusArgs) -> Result<(), Failure> {
-    let mut paths = Vec::new();
-    for path in &args.paths {
-        if !path.is_dir() {
-            paths.push(path.clone());
-            continue;
-        }
-        let entries = fs::read_dir(path).map_err(io_error("read", path))?;
-        let files = entries.map(|entry| entry.map(|entry| entry.path()));
-        let files: Result<Vec<PathBuf>, _> = files.collect();
-        let mut files = files.map_err(io_error("read", path))?;
-        files.retain(|file| file.extension().is_some_and(|ending| ending == "pem"));
-        files.sort();
-        paths.extend(files);
-    }
-    let views = View::all(&paths)?;
+    let views = CertificateSummary::all(&args.paths)?;
     print_views(args.json, &views);
     let checks = Checks::default()
         .fail_if(

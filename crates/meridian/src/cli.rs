@@ -194,8 +194,8 @@ pub fn main() -> ExitCode {
     if !matches!(cli.command, Command::Man { .. }) {
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     }
-    // A person must see the target before a confirmation. Programs such as the control API show
-    // the standard error of a failed command as its reason, so they get the target after success.
+    // A person must see the target before a confirmation. Programs show the standard error of a
+    // failed command as its reason, so they get the target after success.
     let mut target = operate::target::Target::to_announce(&matches);
     let announce = |target: &_| kms_os::say_err!("meridian: target: {target}");
     target

@@ -21,7 +21,7 @@ pub enum Failure {
     /// A node refused an operator's command, or did not respond.
     #[error(transparent)]
     Operator(#[from] OperatorError),
-    /// A promotion, a failback or a change of nodes.
+    /// An operator's procedure.
     #[error(transparent)]
     Procedure(#[from] kms_procedures::ProcedureError),
     /// A key was not stopped, resumed or bounded in every Region.
@@ -138,18 +138,12 @@ pub enum Failure {
          Region or a witness"
     )]
     NotRemembered(String),
-    /// The operator's directory has no address of a voting Region.
-    #[error("`{0}` is missing from `nodes.json` in the operator directory; add its addresses")]
-    UnlistedRegion(String),
     /// None of a Region's nodes could be asked.
     #[error("no node of `{0}` responds, or the deployment has no such Region")]
     Silent(Region),
     /// A root key file that cannot be read or changed.
     #[error(transparent)]
     RootKey(#[from] kms_rootkey::RootKeyError),
-    /// A Region's keys are not created or replaced.
-    #[error(transparent)]
-    Keys(#[from] crate::operate::key_error::KeyError),
     /// Only the files of a local cluster are known here.
     #[error("pass your copy of the Region's root key file with --file FILE")]
     NoRootKeyFile,
@@ -159,40 +153,12 @@ pub enum Failure {
          --files DIR"
     )]
     NoKeyFiles,
-    /// A file that holds no signing key.
-    #[error("`{}` must contain one line of 64 hex digits for each signing key", .0.display())]
-    NoSigningKey(std::path::PathBuf),
-    /// Nodes do not have the next keys yet, or do not answer.
-    #[error(
-        "nothing is replaced yet: the new keys are in your files, but these nodes do not report \
-         having them: {nodes}. Put root.key and signing.key in their places on those nodes, and \
-         run the command again. Remove a stolen or lost node with: meridian node remove"
-    )]
-    KeysNotOnNodes {
-        /// Their numbers.
-        nodes: String,
-    },
-    /// Nobody can be asked.
-    #[error(
-        "the root key is sealed: pass --passphrase-file, or --share once for each required share"
-    )]
-    NoPassphrase,
-    /// A file that `root-key seal` has not written.
-    #[error("`{}` is not a root key share", .0.display())]
-    NoShare(std::path::PathBuf),
     /// What was typed twice differs.
     #[error("the two passphrases differ, so nothing was sealed")]
     Mistyped,
-    /// Some nodes are still closed.
-    #[error("{0}")]
-    StillSealed(String),
     /// Neither a lost Region nor a key was named.
     #[error("pass --lost REGION or --key KEY_ID")]
     NothingToPromote,
-    /// A file that holds no private backup or recovery key.
-    #[error("`{}` is not a backup or recovery key. If it is a recovery kit, pass it with --kit where \
-         the command has that, or get its backup.key with `meridian kit unpack`", .0.display())]
-    NoRecoveryKey(std::path::PathBuf),
     /// A deployment that cannot be as it was described.
     #[error("{0}")]
     Description(String),
@@ -216,22 +182,6 @@ pub enum Failure {
          as a bug"
     )]
     StatesDiffer(String),
-    /// A file with another certificate, or none.
-    #[error(
-        "`{}` is not an operator certificate; to revoke a node's access, use `meridian node \
-         remove`",
-        .0.display()
-    )]
-    NoOperator(std::path::PathBuf),
-    /// It would lock out who types the command.
-    #[error(
-        "this is your own certificate: revoke it with that of another operator (`meridian cert \
-         operator`)"
-    )]
-    OwnCertificate,
-    /// Some Region has not heard of it.
-    #[error("the certificate is not revoked everywhere: repeat the command")]
-    NotRevoked,
     /// Nobody could open the backup.
     #[error(
         "a backup needs a --recipient: create a key pair with `meridian backup key backup.key`, \
@@ -304,6 +254,18 @@ impl From<AdminError> for Failure {
     /// A node refused a command.
     fn from(error: AdminError) -> Self {
         Self::Operator(OperatorError::Refused(error))
+    }
+}
+
+impl From<kms_procedures::KitError> for Failure {
+    fn from(error: kms_procedures::KitError) -> Self {
+        Self::Procedure(error.into())
+    }
+}
+
+impl From<kms_procedures::KeyError> for Failure {
+    fn from(error: kms_procedures::KeyError) -> Self {
+        Self::Procedure(error.into())
     }
 }
 

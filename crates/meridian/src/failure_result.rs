@@ -7,6 +7,7 @@ use kms_os::{
     error::FileError,
     verdict::{CheckError, CommandResult},
 };
+use kms_procedures::{KeyError, KitError, ProcedureError};
 use kms_recovery::{RecoveryError, recovered::RestoreError};
 use meridian_drill::error as drill;
 use meridian_local::error as local;
@@ -55,6 +56,7 @@ fn failure(error: &Failure) -> ErrorClass {
         E::Check(error) => check(error),
         E::Local(error) => local(error),
         E::Operator(error) => operator(error),
+        E::Procedure(error) => procedure(error),
         E::KeyStop(error) => key_stop(error),
         E::Recovery(error) => recovery(error),
         E::File(error) => file(error),
@@ -88,35 +90,23 @@ fn failure(error: &Failure) -> ErrorClass {
         E::AuditDirectory { .. }
         | E::NoLog(_)
         | E::NoKeys(_)
-        | E::UnlistedRegion(_)
         | E::Pki(_)
         | E::RootKey(_)
-        | E::NoPassphrase
-        | E::NoShare(_)
-        | E::NoRecoveryKey(_)
         | E::Archive(_)
         | E::Secret(_)
         | E::NoThreads(_)
         | E::Server(_) => Unavailable,
         E::Confirm(_)
-        | E::Procedure(_)
         | E::Migrate(_)
         | E::Console(_)
         | E::NotGenuine
         | E::Unsigned(_)
         | E::NoRecord(_)
         | E::Silent(_)
-        | E::Keys(_)
-        | E::NoSigningKey(_)
-        | E::KeysNotOnNodes { .. }
         | E::Mistyped
-        | E::StillSealed(_)
         | E::Description(_)
         | E::NotRaised
         | E::StatesDiffer(_)
-        | E::NoOperator(_)
-        | E::OwnCertificate
-        | E::NotRevoked
         | E::NoRecipient
         | E::Recipient(_)
         | E::LeftOut(_)
@@ -177,6 +167,7 @@ fn operator(error: &OperatorError) -> ErrorClass {
         | E::NotSettled { .. }
         | E::NoRegion
         | E::OtherRegion { .. }
+        | E::NotPinned { .. }
         | E::Confirm(_) => Bad,
     }
 }
@@ -274,22 +265,86 @@ fn restore(error: &RestoreError) -> ErrorClass {
     }
 }
 
+fn procedure(error: &ProcedureError) -> ErrorClass {
+    use ProcedureError as E;
+    match error {
+        E::Operator(error) => operator(error),
+        E::File(error) => file(error),
+        E::Kit(error) => kit(error),
+        E::Key(error) => key(error),
+        E::Secret(_) | E::Pki(_) | E::RootKey(_) | E::UnlistedRegion(_) => Unavailable,
+        E::HomeSecrets(_)
+        | E::OutputExists(_)
+        | E::NotOperatorCertificate(_)
+        | E::OwnCertificate
+        | E::UnknownSecret(_)
+        | E::TheftNotRecorded { .. }
+        | E::HomeSilent
+        | E::RenewsHome { .. }
+        | E::PromotionUnderAwsRules
+        | E::DefaultCandidate { .. }
+        | E::UnknownRegion { .. }
+        | E::NotDataRegion(_)
+        | E::NotServing(_)
+        | E::StalePrimary { .. }
+        | E::NeedsKit(_)
+        | E::NotMember(_)
+        | E::OtherApiAddress { .. }
+        | E::OtherKeys { .. }
+        | E::OtherSigningKey(_)
+        | E::NoPinFile
+        | E::LastIdentityHolder(_)
+        | E::SilentReplacement(_)
+        | E::SilentLearner(_)
+        | E::WouldLoseQuorum { .. }
+        | E::NotReplaced { .. } => Bad,
+    }
+}
+
+fn kit(error: &KitError) -> ErrorClass {
+    use KitError as E;
+    match error {
+        E::Damaged(_) | E::Sealed | E::NotOpened(_) | E::NoPublicPart => Unavailable,
+        E::Replaced
+        | E::AuthorityReplaced(_)
+        | E::AuthorityUnlisted(_)
+        | E::SuccessorUnsealed
+        | E::OtherDeployment(_)
+        | E::NotEverywhere(_)
+        | E::CertificatesNotInstalled(_) => Bad,
+    }
+}
+
+fn key(error: &KeyError) -> ErrorClass {
+    use KeyError as E;
+    match error {
+        E::NoPassphrase | E::NoShare(_) | E::NoRecoveryKey(_) => Unavailable,
+        E::UnrelatedFile { .. }
+        | E::OtherRegionsFile { .. }
+        | E::OtherRotation { .. }
+        | E::NothingToRetire { .. }
+        | E::NewestKeyRetired { .. }
+        | E::Unverified(_)
+        | E::AlreadySealed { .. }
+        | E::ReadBack(_)
+        | E::NoSigningKey(_)
+        | E::NotOnNodes(_) => Bad,
+    }
+}
+
 fn recovery(error: &RecoveryError) -> ErrorClass {
     use RecoveryError as E;
     match error {
         E::Operator(error) => operator(error),
         E::Refused(error) => admin(error),
         E::File(error) => file(error),
+        E::Procedure(error) => procedure(error),
         E::Restore(error) => restore(error),
         E::Pki(_)
         | E::RootKey(_)
         | E::Archive(_)
-        | E::NotAKit(_)
-        | E::KitSealed
-        | E::KitNotOpened(_)
         | E::NoBackupKey(_)
         | E::LevelTooHigh(_)
-        | E::NoPublicKit
         | E::NoPeer(_)
         | E::DiskUnreadable(..)
         | E::PeerUnreadable(..) => Unavailable,
@@ -299,14 +354,6 @@ fn recovery(error: &RecoveryError) -> ErrorClass {
         | E::AlreadySealed(_)
         | E::KeyInClear(_)
         | E::NamesWithoutAuthority
-        | E::KitReplaced
-        | E::AuthorityReplaced(_)
-        | E::AuthorityUnlisted(_)
-        | E::SuccessorUnsealed
-        | E::OtherDeployment(_)
-        | E::NotEverywhere(_)
-        | E::CertificatesNotInstalled(_)
-        | E::OutputExists(_)
         | E::InUse(_)
         | E::NoSource(_)
         | E::SeveralHistories { .. }
@@ -450,6 +497,7 @@ fn local(error: &local::Error) -> ErrorClass {
         E::Operator(error) => operator(error),
         E::Spec(error) => local_spec(error),
         E::Cluster(error) => local_cluster(error),
+        E::Usage(_) => Misuse,
         E::Request(_)
         | E::Region(_)
         | E::Procedure(_)

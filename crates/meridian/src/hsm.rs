@@ -87,10 +87,15 @@ pub async fn run(HsmCommand::Check(args): HsmCommand) -> Result<(), HsmError> {
             error => HsmError::Login(error),
         })?;
     let mut features = BTreeMap::new();
+    // A check must end, so that it deletes its key.
+    let interrupt = kms_os::signal::Interrupt::catch().map_err(|_| HsmError::Unchecked)?;
     for (arg, feature, name) in [
         (FeatureArg::KeyStore, Feature::KeyStore, "key-store"),
         (FeatureArg::RootKey, Feature::RootKey, "root-key"),
     ] {
+        if interrupt.has_happened() {
+            return Err(HsmError::Unchecked);
+        }
         if args.feature.is_none_or(|only| only == arg) {
             let suffix = (&mut OsEntropy as &mut dyn Entropy).array::<8>();
             let key = format!("meridian-check-{}", hex::encode(suffix));

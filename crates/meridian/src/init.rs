@@ -17,6 +17,7 @@ use kms_admin::{
     deployment::order,
     first_keys::{RootCredential, write_region_keys},
     node_file::{ApiTls, Credential, Listen, Member, NodeFile, Role, RootKey, Tls, Voter},
+    pins::{Pins, RegionPins},
 };
 use kms_os::{
     error::cannot_create,
@@ -25,9 +26,13 @@ use kms_os::{
     say,
     system::{OsEntropy, now},
 };
+use kms_procedures::{
+    files::{copy, node_name},
+    kit::{Kit, file as kit_file, public},
+};
 use kms_recovery::{
-    directories::{copy, listen_address, node_name, parse_host, write_certificates},
-    kit::{Kit, public, write_credentials},
+    directories::{listen_address, member_pin, parse_host, write_certificates},
+    kit::{create::add_profile, profiles, write_credentials},
 };
 use kms_region::OrderedAction;
 use kms_state::DeploymentFact;
@@ -40,14 +45,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{
-    cert::api_host,
-    failure::Failure,
-    kit::{
-        create::add_profile,
-        file::{self as kit_file, SealKitArgs},
-    },
-};
+use crate::{cert::api_host, failure::Failure, kit::file::SealKitArgs};
 
 /// Examples of the command.
 pub const EXAMPLES: &str = "Examples:
@@ -149,6 +147,7 @@ struct Made<'a> {
 /// Runs the command.
 pub fn run(args: &InitArgs) -> Result<(), Failure> {
     check(args)?;
+    let seal = args.seal.read()?;
     let entropy: &mut dyn Entropy = &mut OsEntropy;
     let witness = args.witness.iter().map(|site| (site, Role::Witness));
     let sites = args.regions.iter().map(|site| (site, Role::Data));
@@ -161,7 +160,7 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
     let operator = args.output.join("operator");
     let authority = args.output.join("authority");
     secret_dir(&args.output)?;
-    match args.seal.seals() {
+    match seal.seals() {
         true => secret_dir(&authority)?,
         false => kit.write_authority_dir(&authority)?,
     }
@@ -192,10 +191,13 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
     });
     let regions = regions.collect::<Result<Vec<Made<'_>>, Failure>>()?;
     let deployment = id.to_string();
+    let mut pins = Pins::default();
     for region in &regions {
+        let mut members = RegionPins::new();
         for (node, host) in (1..).zip(&region.site.hosts) {
             let home = folder(&args.output, &region.site.region, node);
             files(&home, region, node, host, &kit, args)?;
+            members.insert(node, member_pin(&home, &cluster_address(args, host))?);
             public::write(&home, &registration)?;
             let file = NodeFile {
                 backup_recipients: vec![recipient.clone()],
@@ -217,22 +219,24 @@ pub fn run(args: &InitArgs) -> Result<(), Failure> {
             write_private(&path, text.as_bytes())?;
             add_profile(&mut kit, &path)?;
         }
+        pins.set(&region.site.region, members);
     }
+    pins.write(&operator)?;
     let secret = credential.secret_access_key.unwrap_or_default();
-    let profile = kit.profiles.get(home).ok_or(OperatorError::NoRegion)?;
+    let profiles = profiles(&kit)?;
+    let profile = profiles.get(home).ok_or(OperatorError::NoRegion)?;
     write_credentials(
         &operator,
         profile,
         &[(credential.access_key_id, secret.into())],
     )?;
-    args.seal.write(&kit, &kit_path(args))?;
-    print(args, &regions);
+    seal.write(&kit, &kit_path(args))?;
+    print(args, &regions, &seal.advice(&kit_path(args)));
     Ok(())
 }
 
 fn check(args: &InitArgs) -> Result<(), Failure> {
     args.backup.check().map_err(Failure::Misuse)?;
-    args.seal.check()?;
     if BTreeSet::from([args.api_port, args.health_port, args.cluster_port]).len() < 3 {
         let why = "--api-port, --health-port and --cluster-port must differ";
         return Err(Failure::Misuse(why.into()));
@@ -417,7 +421,7 @@ fn voter(args: &InitArgs, region: &Made<'_>) -> Voter {
     }
 }
 
-fn print(args: &InitArgs, regions: &[Made<'_>]) {
+fn print(args: &InitArgs, regions: &[Made<'_>], advice: &str) {
     let nodes: Vec<(String, &String)> = regions
         .iter()
         .flat_map(|region| {
@@ -429,10 +433,10 @@ fn print(args: &InitArgs, regions: &[Made<'_>]) {
     let folder = |(folder, host): &(String, &String)| json!({ "folder": folder, "host": host });
     let folders: Vec<_> = nodes.iter().map(folder).collect();
     let answer = json!({ "output": args.output, "nodes": folders, "kit": kit_path(args) });
-    say::answer(args.json, &answer, || print_folders(args, &nodes));
+    say::answer(args.json, &answer, || print_folders(args, &nodes, advice));
 }
 
-fn print_folders(args: &InitArgs, nodes: &[(String, &String)]) {
+fn print_folders(args: &InitArgs, nodes: &[(String, &String)], advice: &str) {
     for (folder, host) in nodes {
         say!("{folder}  goes to {host}: meridian server --config {folder}/meridian.toml");
     }
@@ -446,7 +450,7 @@ fn print_folders(args: &InitArgs, nodes: &[(String, &String)]) {
         "When all nodes run, found the Regions: meridian region found --operator {}",
         args.output.join("operator").display()
     );
-    say!("{}", args.seal.advice(&kit_path(args)));
+    say!("{advice}");
     if let Some(dir) = args.backup.directory() {
         say!("`{dir}` must exist on each data node before it starts, and be writable by the node.");
     }

@@ -7,12 +7,10 @@ use kms_node::{
     config::{RootKeyConfig, RootTokenConfig},
     keys::root_tokens,
 };
-use kms_os::{
-    error::cannot_create,
-    file::{read_secret, read_secret_verbatim},
-};
+use kms_os::{error::cannot_create, file::read_secret_verbatim};
+use kms_procedures::{KeyError, ProcedureError, root_key::read_shares};
 use kms_recovery::toml_file;
-use kms_rootkey::{FileProvider, Opener, RootKeyError, WrittenShare};
+use kms_rootkey::{FileProvider, Opener, RootKeyError};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use serde::Deserialize;
 use std::{
@@ -53,11 +51,8 @@ impl OpenerArgs {
         if self.tokens.is_some() {
             return Err(Failure::TokensOfNodes);
         }
-        read_opener(
-            self.passphrase_file.as_deref(),
-            &self.shares,
-            "the root key",
-        )
+        let passphrase = self.passphrase_file.as_deref();
+        Ok(read_opener(passphrase, &self.shares, "the root key")?)
     }
 
     /// Opens a node's root key with these flags, or else as its configuration says.
@@ -79,19 +74,14 @@ pub(crate) fn read_opener(
     passphrase_file: Option<&std::path::Path>,
     shares: &[PathBuf],
     what: &str,
-) -> Result<Opener, Failure> {
+) -> Result<Opener, ProcedureError> {
     if shares.is_empty() {
         return Ok(Opener::Passphrase(match passphrase_file {
             Some(path) => read_passphrase(path)?,
             None => ask(&format!("Passphrase of {what}: "))?,
         }));
     }
-    let shares = shares.iter().map(|path| {
-        let text = Zeroizing::new(read_secret(path)?);
-        let share: Result<WrittenShare, _> = text.parse();
-        share.map_err(|_| Failure::NoShare(path.clone()))
-    });
-    Ok(Opener::Shares(shares.collect::<Result<_, Failure>>()?))
+    read_shares(shares)
 }
 
 /// The [[root_key.token]] entries of a file, whatever else it has.
@@ -114,16 +104,16 @@ pub fn read_tokens(path: &std::path::Path) -> Result<Vec<RootTokenConfig>, Failu
 }
 
 /// The one line of a file, verbatim: `kms-rootkey` normalizes passphrases.
-pub fn read_passphrase(path: &std::path::Path) -> Result<Zeroizing<String>, Failure> {
+pub fn read_passphrase(path: &std::path::Path) -> Result<Zeroizing<String>, ProcedureError> {
     let text = read_secret_verbatim(path)?;
     Ok(Zeroizing::new(text.trim_end_matches('\n').to_owned()))
 }
 
 /// Asks at the terminal, without showing what is typed.
-pub fn ask(question: &str) -> Result<Zeroizing<String>, Failure> {
+pub fn ask(question: &str) -> Result<Zeroizing<String>, ProcedureError> {
     let input = io::stdin();
     if !input.is_terminal() {
-        return Err(Failure::NoPassphrase);
+        return Err(KeyError::NoPassphrase.into());
     }
     let shown = tcgetattr(&input).map_err(failed)?;
     let mut hidden = shown.clone();
@@ -139,7 +129,7 @@ pub fn ask(question: &str) -> Result<Zeroizing<String>, Failure> {
     Ok(Zeroizing::new(typed.trim_end_matches('\n').to_owned()))
 }
 
-fn failed<E: Into<Box<dyn std::error::Error + Send + Sync>>>(error: E) -> Failure {
+fn failed<E: Into<Box<dyn std::error::Error + Send + Sync>>>(error: E) -> ProcedureError {
     cannot_create("a terminal prompt")(error).into()
 }
 

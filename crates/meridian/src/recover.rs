@@ -7,14 +7,17 @@ mod restrictions;
 pub(crate) use args::{CarryArgs, EXAMPLES, RecoverArgs};
 pub(crate) use restrictions::RestrictionArgs;
 
-use kms_admin::confirm::{ConfirmArgs, Cost};
+use kms_admin::{
+    confirm::{ConfirmArgs, Cost},
+    pins::PinStore,
+};
 use kms_os::{say, system::now, table::escape_text, verdict::Checks};
+use kms_procedures::kit::Kit;
 use kms_recovery::{
     RecoveryError,
     audit_import::AuditImport,
     directories, disk,
     journal::{Journal, OutputDir},
-    kit::Kit,
     plan::Plan,
     rehearsal::{self, Rehearsal},
     survey,
@@ -144,10 +147,11 @@ async fn check(
     limit: Duration,
 ) -> Result<(), Failure> {
     let limit = limit.min(Duration::from_millis(args.timeout.as_ms()));
+    let pins = PinStore::beside(&dir.join("operator/operator.pem"))?;
     let Verification {
         problems,
         unchecked,
-    } = verify::run(kit, journal, limit, verify::PROGRESS_EVERY).await?;
+    } = verify::run(kit, journal, pins, limit, verify::PROGRESS_EVERY).await?;
     if !problems.is_empty() {
         answer(args, &journal.plan, "not verified", None, &[]);
         return Err(RecoveryError::NotVerified(problems).into());

@@ -273,6 +273,7 @@ fn done(config: &NodeConfig, restored: &Restored, state_at: Timestamp) -> String
         config.data_dir.display(),
         config.node
     );
+    text.push_str("\nThen `meridian audit import` brings back the audit records from the backups");
     for path in &restored.made {
         text.push_str(&format!(
             "\n`{}` was missing and has been generated: the other nodes need it too",

@@ -20,7 +20,8 @@ use kms_os::{
     signal::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ, Signals},
     stdin::stdin_ended,
 };
-use kms_recovery::{kit::public, profile::Profile, toml_file};
+use kms_procedures::kit::public;
+use kms_recovery::{profile::Profile, toml_file};
 use kms_rootkey::FileProvider;
 use std::{
     error::Error,

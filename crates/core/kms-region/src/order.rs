@@ -91,6 +91,11 @@ pub enum OrderedAction {
         /// The SHA-256 of the encoded piece.
         digest: [u8; 32],
     },
+    /// Has the identity home consider the lost changes in a former home's backup (rule 22).
+    RepeatRevocations {
+        /// The SHA-256 of the encoded Region and changes.
+        digest: [u8; 32],
+    },
 }
 
 /// Tells operators' signatures from others; nothing in here knows certificates.
@@ -177,6 +182,7 @@ impl Order {
             | OrderedAction::RescueKey { .. }
             | OrderedAction::RestoreSecrets { .. }
             | OrderedAction::ImportAudit { .. }
+            | OrderedAction::RepeatRevocations { .. }
             | OrderedAction::ReadmitNode(_) => false,
         }
     }

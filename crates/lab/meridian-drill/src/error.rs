@@ -400,7 +400,7 @@ pub enum StepError {
         /// The key id.
         key: String,
         /// Why.
-        error: AdminError,
+        error: Box<kms_procedures::ProcedureError>,
     },
     /// A change of a Region's members was refused.
     #[error("members of {region}: {error}")]
@@ -413,6 +413,12 @@ pub enum StepError {
     /// A promotion was refused.
     #[error(transparent)]
     PromotionRefused(kms_procedures::ProcedureError),
+    /// A promotion or an eviction has left something undone.
+    #[error(transparent)]
+    Incomplete(kms_procedures::Remainder),
+    /// The deployment has returned an invalid key id.
+    #[error("`{}` is not a key id", .0.escape_debug())]
+    InvalidKeyId(String),
     /// An operator's command was refused.
     #[error("{0}")]
     CommandRefused(AdminError),
@@ -539,6 +545,7 @@ impl Error {
                         | StepError::NotUpdated { .. }
                         | StepError::CommandRefused { .. }
                         | StepError::PromotionRefused { .. }
+                        | StepError::Incomplete { .. }
                         | StepError::NotServed { .. }
                         | StepError::AccessKeyNotReplicated { .. }
                         | StepError::NotMended { .. }

@@ -34,6 +34,13 @@ pub struct DrillKey {
     pub primary: Region,
 }
 
+impl DrillKey {
+    pub(crate) fn parsed_id(&self) -> Result<kms_types::KeyId, crate::error::StepError> {
+        let invalid = |_| crate::error::StepError::InvalidKeyId(self.id.clone());
+        self.id.parse().map_err(invalid)
+    }
+}
+
 /// The keys of a drill; a promotion changes their primaries.
 #[derive(Debug, Clone)]
 pub struct Keys(Arc<Mutex<Vec<DrillKey>>>);

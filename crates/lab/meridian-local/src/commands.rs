@@ -12,6 +12,7 @@ mod latency;
 mod logs;
 mod processes;
 mod regions;
+pub mod remote;
 mod seen_calls;
 mod serving;
 mod snapshot;
@@ -26,6 +27,7 @@ use kms_os::{error::explain, stdin::stdin_ended};
 use meridian_runner::clean_up;
 use std::path::PathBuf;
 
+use self::flags::CommandOutput;
 use crate::error::Error;
 
 /// Commands of `meridian local`.
@@ -130,24 +132,39 @@ async fn dispatch(command: &LocalCommand) -> Result<(), Error> {
         LocalCommand::Up(args) => up::run(args).await,
         LocalCommand::Emulate(args) => emulate::run(args).await,
         LocalCommand::Env(args) => env::run(args),
-        LocalCommand::Status(args) => status::run(args).await,
         LocalCommand::Logs(args) => logs::run(args).await,
-        LocalCommand::Inject(command) => inject::run(command).await,
-        LocalCommand::Latency(args) => latency::run(args).await,
-        LocalCommand::Faults(args) => heal::list(args).await,
         LocalCommand::Hosts(args) => serving::hosts(args),
-        LocalCommand::Heal(args) => heal::heal(args).await,
-        LocalCommand::Calls(args) => seen_calls::run(args).await,
-        LocalCommand::Snapshot(args) => snapshot::save(args).await,
-        LocalCommand::Reset(args) => snapshot::reset(args).await,
         LocalCommand::CleanUp { workspace } => {
             stdin_ended().await;
             clean_up(workspace).map_err(|error| Error::Cleanup(explain(&error)))
         }
+        LocalCommand::Down(args) => processes::down(args).await,
+        LocalCommand::Supervise(args) => up::supervise(args).await,
+        other => output_of(other).await.map(CommandOutput::print),
+    }
+}
+
+/// Runs one of the commands that have a single result, and need no terminal.
+async fn output_of(command: &LocalCommand) -> Result<CommandOutput, Error> {
+    match command {
+        LocalCommand::Env(args) => env::query(args),
+        LocalCommand::Status(args) => status::run(args).await,
+        LocalCommand::Inject(command) => inject::run(command).await,
+        LocalCommand::Latency(args) => latency::run(args).await,
+        LocalCommand::Faults(args) => heal::list(args).await,
+        LocalCommand::Heal(args) => heal::heal(args).await,
+        LocalCommand::Calls(args) => seen_calls::run(args).await,
+        LocalCommand::Snapshot(args) => snapshot::save(args).await,
+        LocalCommand::Reset(args) => snapshot::reset(args).await,
         LocalCommand::Clock(command) => clock::run(command).await,
         LocalCommand::AddRegion(args) => regions::add(args).await,
         LocalCommand::RemoveRegion(args) => regions::remove(args).await,
-        LocalCommand::Down(args) => processes::down(args).await,
-        LocalCommand::Supervise(args) => up::supervise(args).await,
+        LocalCommand::Up(_)
+        | LocalCommand::Emulate(_)
+        | LocalCommand::Logs(_)
+        | LocalCommand::Hosts(_)
+        | LocalCommand::CleanUp { .. }
+        | LocalCommand::Down(_)
+        | LocalCommand::Supervise(_) => Err(Error::Usage("this command needs a terminal".into())),
     }
 }

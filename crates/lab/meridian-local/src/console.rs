@@ -18,6 +18,7 @@ use tokio::process::Command;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
+    commands::remote::{self, RemoteTarget},
     console_address::Address,
     control,
     credentials::root_credential,
@@ -161,6 +162,10 @@ impl Deployment for Local {
         })
     }
 
+    fn perform(&self, words: Vec<String>) -> Reply<'_, String> {
+        perform(RemoteTarget::Local(self.dir.clone()), words)
+    }
+
     fn program(&self, words: &[String]) -> Result<Command, Refused> {
         let mut program = Command::new(own_program().map_err(|error| refused(error.into()))?);
         program
@@ -188,6 +193,11 @@ impl Local {
         let node = operator.connect_leader(plan).await?;
         Ok(ask(&node, questions).await)
     }
+}
+
+/// Runs a command of the console, and returns its text.
+pub fn perform(target: RemoteTarget, words: Vec<String>) -> Reply<'static, String> {
+    Box::pin(async { Ok(remote::run(target, words).await.map_err(refused)?.text) })
 }
 
 /// Asks a node why callers may or may not do something.

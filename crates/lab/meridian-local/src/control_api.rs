@@ -1,7 +1,7 @@
 //! The HTTP control API of a local cluster, as `proto/control-api.yaml` describes it.
 //!
-//! The supervisor serves it, so no node has it. Each request runs one `meridian` command and
-//! returns that command's JSON.
+//! The supervisor serves it, so no node has it. Each request calls the function of one `meridian`
+//! command, and returns that command's JSON.
 
 mod access;
 mod routes;
@@ -11,18 +11,17 @@ use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use kms_admin::confirm::ASSUME_YES;
 use kms_os::slots::{Slot, Slots};
-use meridian_runner::own_program;
 use serde_json::json;
-use std::{convert::Infallible, net::SocketAddr, process::Stdio, sync::Arc, time::Duration};
-use tokio::{net::TcpStream, process::Command, time::timeout};
+use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+use tokio::{net::TcpStream, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 pub use access::{Access, TOKEN_VARIABLE};
 
 use crate::{
-    error::{Error, io_error},
+    commands::remote::{self, RemoteTarget},
+    error::Error,
     layout::DataDir,
     ports,
 };
@@ -88,41 +87,16 @@ impl Api {
             return Ok(respond(StatusCode::OK, "application/yaml", OPENAPI.into()));
         }
         let words = routes::command(&head.method, &head.uri, &body.to_bytes(), &self.dir.name())?;
-        let output = self.run(&words).await;
-        let output = output
-            .map_err(|error| Rejection(StatusCode::INTERNAL_SERVER_ERROR, error.explain()))?;
-        let errors = String::from_utf8_lossy(&output.stderr);
-        // The rest of a usage error is about the command line.
-        let message = errors.split("\n\n").next().unwrap_or_default().trim();
-        let message = message
-            .trim_start_matches("meridian: ")
-            .trim_start_matches("error: ");
-        match output.status.code() {
-            Some(0) => Ok(respond(
-                StatusCode::OK,
-                "application/json",
-                output.stdout.into(),
-            )),
-            Some(2) => Err(Rejection(StatusCode::BAD_REQUEST, message.to_owned())),
-            Some(_) => Err(Rejection(StatusCode::CONFLICT, message.to_owned())),
-            None => Err(Rejection(
-                StatusCode::INTERNAL_SERVER_ERROR,
-                output.status.to_string(),
-            )),
+        // The command runs to its end even if the client hangs up.
+        let running = tokio::spawn(remote::run(RemoteTarget::Local(self.dir.clone()), words));
+        match running.await.unwrap_or(Err(Error::Interrupted)) {
+            Ok(output) => {
+                let body = output.json + "\n";
+                Ok(respond(StatusCode::OK, "application/json", body.into()))
+            }
+            Err(Error::Usage(why)) => Err(Rejection(StatusCode::BAD_REQUEST, why)),
+            Err(error) => Err(Rejection(StatusCode::CONFLICT, error.explain())),
         }
-    }
-
-    /// The command runs to its end even if the client hangs up.
-    async fn run(&self, words: &[String]) -> Result<std::process::Output, Error> {
-        let program = own_program()?;
-        let mut command = Command::new(&program);
-        command
-            .args(words)
-            .env("MERIDIAN_DATA_DIR", self.dir.root())
-            .env_remove("MERIDIAN_OPERATOR")
-            .env_remove(ASSUME_YES)
-            .stdin(Stdio::null());
-        command.output().await.map_err(io_error("run", &program))
     }
 }
 

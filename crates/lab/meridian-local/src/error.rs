@@ -18,6 +18,9 @@ pub enum Error {
     /// A check has failed or was skipped.
     #[error(transparent)]
     Check(#[from] kms_os::verdict::CheckError),
+    /// The arguments of a command are invalid; the text says why.
+    #[error("{0}")]
+    Usage(String),
     /// A file, directory or port of this machine.
     #[error(transparent)]
     File(#[from] FileError),
@@ -431,12 +434,6 @@ pub enum RegionError {
         /// What is missing.
         what: &'static str,
     },
-    /// Only other data Regions can agree on it.
-    #[error("there is no other data Region to propose the membership change for `{0}`")]
-    NobodyDecides(Region),
-    /// The others are there and do not answer.
-    #[error("cannot change the membership of `{0}`: no other Region responds")]
-    NobodyAnswers(Region),
     /// `meridian restore` ended with a failure.
     #[error("`{region}` is not restored: {why}")]
     NotRestored {

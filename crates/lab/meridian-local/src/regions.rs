@@ -6,13 +6,13 @@ pub mod recover;
 pub mod recovery;
 
 use kms_admin::{
-    AdminClient, AdminError, OperatorError,
-    admin_messages::{self as messages, cost_request::Command},
-    confirm::ConfirmArgs,
-    node_file::Role,
-    operator::Operator,
+    AdminError, OperatorError, confirm::ConfirmArgs, node_file::Role, operator::Operator,
 };
 use kms_os::{error::damaged, file::write_output, system::OsEntropy};
+use kms_procedures::{
+    ProcedureError, Remainder,
+    regions::{RegionChange, Renewal, prepare::PreparedRegion},
+};
 use kms_types::Region;
 
 use std::{
@@ -27,7 +27,7 @@ use crate::{
     identities,
     layout::{Cluster, DataDir, RegionPlan},
     node_key::NodeKey,
-    operator::LocalOperator,
+    operator::{LocalOperator, access},
     protocol::Request,
     spec::{MAX_REGIONS, warn_if_large},
 };
@@ -130,8 +130,7 @@ enum Admission {
     Renewed,
 }
 
-/// Repeats what is refused: primaries may be about to drop an earlier Region of this name from
-/// their keys.
+/// Repeats what is refused, because an injected fault may end meanwhile.
 async fn invite(
     dir: &DataDir,
     cluster: &Cluster,
@@ -139,63 +138,40 @@ async fn invite(
     admission: Admission,
     until: Instant,
 ) -> Result<(), Error> {
-    let request = messages::RegionInviteRequest {
-        stays_primary: false,
-        region: plan.name.to_string(),
-        role: if plan.role == Role::Data {
-            "data".into()
-        } else {
-            "witness".into()
-        },
-        incarnation: plan.incarnation.to_string(),
+    let prepared = PreparedRegion {
+        region: plan.name.clone(),
+        role: plan.role,
+        incarnation: plan.incarnation,
         verifying_key: plan.verifying_key.clone(),
-        nodes: plan
-            .nodes
-            .iter()
-            .map(|node| node.cluster().to_string())
-            .collect(),
-        renews: admission == Admission::Renewed,
-        // What is renewed here was killed before.
-        confirmation: plan.name.to_string(),
-        // Signed by the client.
-        order: None,
-        ..messages::RegionInviteRequest::default()
+    };
+    let nodes = Vec::from_iter(plan.nodes.iter().map(|node| node.cluster().to_string()));
+    let change = RegionChange {
+        access: &access(dir, &cluster.without(&plan.name).regions)?,
+        proposer: None,
     };
     loop {
-        // Anew for each attempt: another node, or another Region, may lead by now.
-        let mut leader = proposer(dir, cluster, &plan.name).await?;
-        match leader.region_invite(request.clone()).await {
-            Ok(reply) => {
+        let renewal = Renewal {
+            // What is renewed here was killed before.
+            confirmation: plan.name.to_string(),
+            ..Renewal::default()
+        };
+        let reply = match admission {
+            Admission::New => change.invite(&prepared, &nodes).await,
+            Admission::Renewed => change.renew(&prepared, &nodes, renewal).await,
+        };
+        match reply {
+            Ok(admitted) => {
                 let path = dir.invitation(&plan.name);
-                return write_output(&path, reply.invitation.as_bytes())
-                    .map_err(io_error("write", &path));
+                let written = write_output(&path, admitted.reply.invitation.as_bytes());
+                written.map_err(io_error("write", &path))?;
+                return Ok(Remainder::conclude(&admitted.remainders)?);
             }
-            Err(AdminError::Refused(_) | AdminError::Unavailable(_)) if Instant::now() < until => {
-                tokio::time::sleep(POLL).await;
-            }
-            Err(error) => return Err(OperatorError::Refused(error).into()),
+            Err(ProcedureError::Operator(OperatorError::Refused(
+                AdminError::Refused(_) | AdminError::Unavailable(_),
+            ))) if Instant::now() < until => tokio::time::sleep(POLL).await,
+            Err(error) => return Err(error.into()),
         }
     }
-}
-
-/// The leader of the first other data Region that has one.
-async fn proposer(
-    dir: &DataDir,
-    cluster: &Cluster,
-    changed: &Region,
-) -> Result<AdminClient, Error> {
-    let operator = Operator::of_cluster(dir)?;
-    let mut last = RegionError::NobodyDecides(changed.clone()).into();
-    for region in cluster
-        .data_regions()
-        .filter(|region| region.name != *changed)
-    {
-        match operator.connect_leader(region).await {
-            Ok(client) => return Ok(client),
-            Err(failure) => last = failure,
-        }
-    }
-    Err(last)
 }
 
 /// Every node serves, the Region has read what the others agreed on, users can call it, and its
@@ -266,26 +242,12 @@ pub async fn turn_out(dir: &DataDir, region: &Region, confirm: &ConfirmArgs) -> 
     if cluster.without(region).data_regions().next().is_none() {
         return Err(RequestError::OnlyDataRegion(region.clone()).into());
     }
-    if is_voter(dir, &cluster, region).await? {
-        let mut request = messages::RegionRemoveRequest {
-            region: region.to_string(),
-            ..messages::RegionRemoveRequest::default()
-        };
-        let mut leader = proposer(dir, &cluster, region).await?;
-        let command = Command::RegionRemove(request.clone());
-        request.confirmation = confirm.of_command(&mut leader, command).await?;
-        let operator = Operator::of_cluster(dir)?;
-        for node in &plan.nodes {
-            if let Ok(view) = operator.status(&node.cluster().to_string()).await {
-                view.identity.warn_before_removal();
-                break;
-            }
-        }
-        leader
-            .region_remove(request)
-            .await
-            .map_err(OperatorError::Refused)?;
-    }
+    let change = RegionChange {
+        access: &access(dir, &cluster.regions)?,
+        proposer: None,
+    };
+    let notify = |notice: &str| kms_os::say_err!("{notice}");
+    let report = change.remove(region, false, confirm, notify).await?;
     // Only now: until the others have agreed, it is a voter that they count on.
     let request = Request::DropRegion {
         region: region.clone(),
@@ -294,26 +256,8 @@ pub async fn turn_out(dir: &DataDir, region: &Region, confirm: &ConfirmArgs) -> 
     let nodes = plan.nodes.iter().map(|node| NodeKey::new(region, node.id));
     ended(dir, &nodes.collect::<Vec<_>>()).await?;
     let path = dir.region(region);
-    fs::remove_dir_all(&path).map_err(io_error("remove", &path))
-}
-
-/// Whether the others still count the Region's vote.
-async fn is_voter(dir: &DataDir, cluster: &Cluster, region: &Region) -> Result<bool, Error> {
-    let operator = Operator::of_cluster(dir)?;
-    for node in cluster
-        .nodes()
-        .filter(|(key, _)| key.region != *region)
-        .map(|(_, node)| node)
-    {
-        let view = operator.status(&node.cluster().to_string()).await;
-        if let Some(directory) = view.ok().and_then(|view| view.directory) {
-            return Ok(directory
-                .voters
-                .iter()
-                .any(|voter| voter == region.as_str()));
-        }
-    }
-    Err(RegionError::NobodyAnswers(region.clone()).into())
+    fs::remove_dir_all(&path).map_err(io_error("remove", &path))?;
+    Ok(Remainder::conclude(&report.remainders)?)
 }
 
 /// Waits until the processes are gone: who reaps them removes the files with their ids.

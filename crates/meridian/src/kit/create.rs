@@ -1,25 +1,14 @@
 //! `meridian kit create`: a kit from the separate files of an existing deployment.
 
 use clap::Args;
-use kms_admin::{access::Contact, node_file::Role};
 use kms_os::say;
-use kms_pki::authority::{Authority, hosts::HostAuthority};
-use kms_recovery::{
-    RecoveryError,
-    directories::{self, CONFIG},
-    kit::Kit,
-    profile::Profile,
-    toml_file,
-};
+use kms_recovery::kit::create::{AssembledKit, assemble};
 use meridian_local::layout::DataDir;
 use serde_json::json;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::file::SealKitArgs;
-use crate::{
-    cert::trust, failure::Failure, operate::region::recovery_key::read_seed,
-    restore::LOCAL_ALTERNATIVES,
-};
+use crate::{cert::offline_trust, failure::Failure, restore::LOCAL_ALTERNATIVES};
 
 /// Flags of `kit create`.
 #[derive(Debug, Args)]
@@ -48,51 +37,22 @@ pub(crate) struct CreateArgs {
 }
 
 pub(super) fn run(args: &CreateArgs) -> Result<(), Failure> {
-    let mut kit = Kit::generate(&[])?;
-    let mut keys = args.backup_keys.clone();
-    let mut configs = Vec::new();
-    let mut has_api_authority = false;
-    if let Some(from) = &args.from {
-        if DataDir::new(from)?.cluster_file().exists() {
-            return Err(Failure::Description(format!(
-                "`{}` is a local cluster, which cannot take back a recovered Region. \
-                 {LOCAL_ALTERNATIVES}",
-                from.display()
-            )));
-        }
-        let inner = from.join("authority");
-        let authority = if inner.is_dir() { &inner } else { from };
-        kit.authority = Authority::load(authority)?;
-        if let Err(retired) = trust::check_operator_directory(&kit.authority) {
-            kms_os::say_err!("warning: {retired}");
-        }
-        has_api_authority = authority.join("api-ca.key").exists();
-        if has_api_authority {
-            kit.api_authority = HostAuthority::load(authority)?;
-        }
-        let found = directories::entries(authority)?.into_iter().filter(|path| {
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            ["backup.key", "recovery.key"].contains(&&*name) || name.starts_with("earlier-")
-        });
-        keys.splice(..0, found);
-        configs.extend(
-            directories::entries(from)?
-                .iter()
-                .map(|dir| dir.join(CONFIG)),
-        );
-        configs.retain(|path| path.exists());
-        if from.join("operator").is_dir() {
-            kit.contacts = Contact::read_all(&from.join("operator"))?;
-        }
+    if let Some(from) = &args.from
+        && DataDir::new(from)?.cluster_file().exists()
+    {
+        return Err(Failure::Description(format!(
+            "`{}` is a local cluster, which cannot take back a recovered Region. \
+             {LOCAL_ALTERNATIVES}",
+            from.display()
+        )));
     }
-    let mut seeds = keys.iter().map(|path| read_seed(path));
-    let missing = || RecoveryError::NoBackupKey(args.from.clone().unwrap_or_default());
-    kit.backup_seed = seeds.next().ok_or_else(missing)??;
-    kit.other_seeds = seeds.collect::<Result<_, _>>()?;
-    for path in configs.iter().chain(&args.configs) {
-        add_profile(&mut kit, &directories::config_in(path))?;
-    }
-    args.seal.write(&kit, &args.output)?;
+    let AssembledKit {
+        kit,
+        has_new_api_authority,
+    } = assemble(args.from.as_deref(), &args.backup_keys, &args.configs)?;
+    offline_trust().warn_if_retired(&kit.authority);
+    let seal = args.seal.read()?;
+    seal.write(&kit, &args.output)?;
 
     let notes = [
         (
@@ -104,7 +64,7 @@ pub(super) fn run(args: &CreateArgs) -> Result<(), Failure> {
             "It has a new certificate authority, so it can recover only from the loss of all Regions.",
         ),
         (
-            !has_api_authority,
+            has_new_api_authority,
             "It has a new API authority, which clients must trust after a recovery.",
         ),
         (
@@ -117,33 +77,9 @@ pub(super) fn run(args: &CreateArgs) -> Result<(), Failure> {
         args.json,
         &json!({ "kit": args.output, "notes": notes }),
         || {
-            say!("{}\n{}", args.seal.advice(&args.output), notes.join("\n"));
+            say!("{}\n{}", seal.advice(&args.output), notes.join("\n"));
         },
     );
-    Ok(())
-}
-
-/// Adds the deployment, the addresses and the profile in a node's configuration.
-pub(crate) fn add_profile(kit: &mut Kit, path: &Path) -> Result<(), Failure> {
-    let config = toml_file::read_node(path).map_err(Failure::Description)?;
-    kit.check_deployment(config.deployment, path.display())?;
-    kit.deployment = Some(config.deployment);
-    if kit
-        .contacts
-        .iter()
-        .all(|known| known.region != config.region)
-    {
-        kit.contacts.push(Contact {
-            region: config.region.clone(),
-            role: config
-                .root_key
-                .as_ref()
-                .map_or(Role::Witness, |_| Role::Data),
-            nodes: config.members.iter().map(|it| it.cluster.clone()).collect(),
-        });
-    }
-    let profile = Profile::of(path, &config).map_err(Failure::Description)?;
-    kit.profiles.insert(config.region, profile);
     Ok(())
 }
 
@@ -152,7 +88,7 @@ mod tests {
     use super::*;
     use clap::FromArgMatches;
     use kms_admin::deployment::order;
-    use kms_recovery::kit::public;
+    use kms_procedures::kit::{Kit, public};
     use kms_region::OrderedAction;
     use kms_state::DeploymentFact;
     use kms_types::DeploymentId;

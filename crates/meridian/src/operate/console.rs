@@ -16,7 +16,8 @@ use meridian_console::{
     RegionView, Reply, Token, View, serve,
 };
 use meridian_local::{
-    console::{ask, peer},
+    commands::remote::RemoteTarget,
+    console::{ask, peer, perform},
     layout::loopback,
 };
 use meridian_runner::own_program;
@@ -115,6 +116,10 @@ impl Deployment for Own {
             let node = self.0.leader(Some(region)).await.map_err(refused)?;
             Ok(ask(&node, questions).await)
         })
+    }
+
+    fn perform(&self, words: Vec<String>) -> Reply<'_, String> {
+        perform(RemoteTarget::Deployment(Box::new(self.0.clone())), words)
     }
 
     fn program(&self, words: &[String]) -> Result<Command, Refused> {

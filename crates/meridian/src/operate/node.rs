@@ -1,4 +1,4 @@
-//! `meridian node add|replace|promote|remove|transfer-leader|compare|snapshot`: changes of one
+//! `meridian node add|replace|promote|remove|transfer-leader|compare|pin|snapshot`: changes of one
 //! Region's Raft group.
 
 mod compare;
@@ -6,15 +6,14 @@ mod prepare;
 
 use clap::{Args, Subcommand};
 use kms_admin::{AdminClient, AdminError, admin_messages as messages, confirm::ConfirmArgs};
-use kms_procedures::{
-    ProcedureError, Remainder,
-    membership::{Membership, MembershipReport},
-};
+use kms_procedures::{ChangeReport, ProcedureError, membership::Membership, pins};
 use kms_types::{NodeId, Region};
+use std::path::PathBuf;
 
 use crate::{
     failure::Failure,
-    operate::{patience::patiently, region::print_change, target::Target},
+    kit::file::KitOpenerArgs,
+    operate::{patience::patiently, print_report, print_summary, target::Target},
 };
 
 const WHY_IT_TAKES_LONG: &str =
@@ -54,6 +53,11 @@ The same as `node remove`, `node add --promote`, at the same address. It is safe
         after_help = "Examples:\n  meridian node compare --in eu-west-1    for example after an upgrade"
     )]
     Compare(RegionArgs),
+    /// Pin the keys of a Region's nodes, so that they may get secrets.
+    #[command(after_help = "Examples:
+  meridian node pin --in eu-west-1
+  meridian node pin --in eu-west-1 --kit recovery.kit    after a restore with new keys")]
+    Pin(PinArgs),
     /// Make the leader take a snapshot now.
     #[command(after_help = "Examples:\n  meridian node snapshot --in eu-west-1")]
     Snapshot(RegionArgs),
@@ -110,6 +114,20 @@ pub struct RemoveArgs {
     region: RegionArgs,
 }
 
+/// Flags of `node pin`.
+#[derive(Debug, Args)]
+pub struct PinArgs {
+    /// The recovery kit, to replace pins that no majority of the members can change.
+    #[arg(long, value_name = "FILE")]
+    kit: Option<PathBuf>,
+    #[command(flatten)]
+    kit_opener: KitOpenerArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
+    region: RegionArgs,
+}
+
 /// Flags of `node transfer-leader`.
 #[derive(Debug, Args)]
 pub struct TransferArgs {
@@ -153,6 +171,14 @@ pub async fn run(command: &NodeCommand) -> Result<(), Failure> {
             region.command(transfer).await
         }
         NodeCommand::Compare(args) => compare::run(args).await,
+        NodeCommand::Pin(args) => {
+            let kit = args.kit.as_deref().map(|path| args.kit_opener.open(path));
+            let kit = kit.transpose()?;
+            let access = args.region.access.open()?;
+            let region = args.region.region.as_ref();
+            let report = pins::pin(&access, region, kit.as_ref(), &args.confirm).await?;
+            print_report(report, args.region.json)
+        }
         NodeCommand::Snapshot(region) => {
             let request = messages::TriggerSnapshotRequest {};
             let take = async |leader: &mut AdminClient| leader.trigger_snapshot(request).await;
@@ -164,13 +190,11 @@ pub async fn run(command: &NodeCommand) -> Result<(), Failure> {
 impl RegionArgs {
     async fn change(
         &self,
-        change: impl AsyncFnOnce(Membership<'_>) -> Result<MembershipReport, ProcedureError>,
+        change: impl AsyncFnOnce(Membership<'_>) -> Result<ChangeReport, ProcedureError>,
     ) -> Result<(), Failure> {
         let access = self.access.open()?;
-        let mut report = change(Membership::new(&access, self.region.as_ref())).await?;
-        let summary = report.steps.pop().unwrap_or_default();
-        print_change(&messages::ChangeReply { summary }, self.json);
-        Ok(Remainder::conclude(&report.remainders)?)
+        let report = change(Membership::new(&access, self.region.as_ref())).await?;
+        print_report(report, self.json)
     }
 
     async fn command(
@@ -181,7 +205,7 @@ impl RegionArgs {
         let given = access.command(self.region.as_ref(), async |leader: &mut AdminClient| {
             Ok(give(leader).await?)
         });
-        print_change(&given.await?, self.json);
+        print_summary(&given.await?.summary, self.json);
         Ok(())
     }
 }

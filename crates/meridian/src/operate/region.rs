@@ -13,7 +13,7 @@ mod keys_left;
 mod prepare;
 mod promote;
 mod readmit;
-pub(crate) mod recovery_key;
+mod recovery_key;
 mod registers;
 mod rekey;
 mod renew;
@@ -24,18 +24,15 @@ mod upgrade;
 pub use promote::{PromoteArgs, PromoteKeyArgs, promote_key};
 
 use clap::{Args, Subcommand};
-use kms_admin::{
-    admin_messages::{self as messages, cost_request::Command},
-    confirm::ConfirmArgs,
-};
-use kms_os::say;
+use kms_admin::{admin_messages::RegisterView, confirm::ConfirmArgs};
+use kms_procedures::{eviction::Eviction, registers::is_member};
 use kms_types::{KeyId, Region};
-use serde_json::json;
 
 use crate::{
     failure::Failure,
     operate::{
         forecast::{After, print_outlook},
+        print_report,
         target::Target,
     },
 };
@@ -177,40 +174,18 @@ pub async fn run(command: &RegionCommand) -> Result<(), Failure> {
 async fn evict(args: &EvictArgs) -> Result<(), Failure> {
     let access = args.access.open()?;
     let mut client = access.leader(args.primary.as_ref()).await?;
-    // No key stands for every key that the asked Region leads.
-    let key = args.key.map(|key| key.to_string()).unwrap_or_default();
-    let mut request = messages::RegionEvictRequest {
-        key,
-        region: args.region.to_string(),
-        ..messages::RegionEvictRequest::default()
-    };
-    let command = Command::RegionEvict(request.clone());
-    request.confirmation = args.confirm.of_command(&mut client, command).await?;
+    let eviction = Eviction::prepare(&mut client, &args.region, args.key, &args.confirm).await?;
     let what = format!("Keys that still have {} as a member", args.region);
-    let is_left = |register: &messages::RegisterView| {
-        let mut names = register.members.iter().flat_map(|it| it.split(' ').next());
-        names.any(|name| name == args.region.as_str())
+    let is_left = |register: &RegisterView| {
+        is_member(register, &args.region)
             && args.key.is_none_or(|key| key.to_string() == register.key)
     };
-    let reply =
-        keys_left::with_keys_left(client.clone(), client.region_evict(request), &what, is_left)
-            .await?;
-    print_change(&reply, args.json);
+    let work = eviction.execute(client.clone());
+    let report = keys_left::with_keys_left(client, work, &what, is_left).await?;
+    let result = print_report(report, args.json);
     // Scripts repeat an eviction from one key many times.
     if args.key.is_none() {
         print_outlook(access, After::OtherChange).await;
     }
-    Ok(())
-}
-
-/// What a change did, as a line or as JSON.
-pub(crate) fn print_change(reply: &messages::ChangeReply, as_json: bool) {
-    let answer = json!({ "summary": reply.summary });
-    say::answer(as_json, &answer, || say!("{}", reply.summary));
-}
-
-/// Returns the public halves of the keys in a `signing.key`, newest first and in hex.
-pub(crate) fn signing_key_names(path: &std::path::Path) -> Result<Vec<String>, Failure> {
-    let seeds = rekey::key_files::read_seeds(path)?;
-    Ok(seeds.iter().map(rekey::key_files::name).collect())
+    result
 }

@@ -8,11 +8,12 @@ use kms_admin::{
     deployment::DeploymentView,
 };
 use kms_os::say;
+use kms_procedures::kit::trust;
 use kms_region::OrderedAction;
 use kms_types::Region;
 use serde_json::json;
 
-use crate::{cert::trust, failure::Failure, kit::file::KitArgs, operate::target::Target};
+use crate::{failure::Failure, kit::file::KitArgs, operate::target::Target};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian key rescue alias/payments --in us-east-1 --kit recovery.kit

@@ -1,17 +1,17 @@
 //! `meridian root-key` and `meridian domain-key`: the keys that everything in a Region lies under
 //! (docs/operate/root-keys.md).
 
-pub(super) mod plan;
-pub(super) mod retire;
 mod rotate;
-mod share_directory;
 
-use self::share_directory::ShareDirectory;
 use clap::{Args, Subcommand};
-use kms_admin::{AdminClient, access::Access, admin_messages as messages};
+use kms_admin::admin_messages as messages;
 use kms_crypto::ShareCount;
 use kms_node::keys::root_tokens;
-use kms_os::{say, system::OsEntropy};
+use kms_os::say;
+use kms_procedures::{
+    Remainder,
+    root_key::{self, ShareDirectory, retire::RetirementReport},
+};
 use kms_rootkey::{FileProvider, Opener, Recipients};
 use kms_types::Region;
 use serde_json::json;
@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use crate::{
     failure::Failure,
     opener::{OpenerArgs, ask, read_passphrase, read_tokens, share_count},
-    operate::{region::print_change, target::Target},
+    operate::{print_summary, target::Target},
 };
 
 /// Commands of `meridian root-key`.
@@ -144,7 +144,7 @@ pub async fn run(command: &RootKeyCommand) -> Result<(), Failure> {
         RootKeyCommand::Rotate(args) => rotate::run(args).await,
         RootKeyCommand::Seal(args) => seal(args).await,
         RootKeyCommand::Unlock(args) => unlock(args).await,
-        RootKeyCommand::Retire(args) => retire::run(args).await,
+        RootKeyCommand::Retire(args) => retire(args).await,
     }
 }
 
@@ -152,13 +152,25 @@ pub async fn run(command: &RootKeyCommand) -> Result<(), Failure> {
 pub async fn run_domain_key(command: &DomainKeyCommand) -> Result<(), Failure> {
     let DomainKeyCommand::Rotate(args) = command;
     let access = args.access.open()?;
-    let add = async |leader: &mut AdminClient| {
-        let request = messages::AddDomainKeyRequest {};
-        Ok(leader.add_domain_key(request).await?)
-    };
-    let reply = access.command(args.region.as_ref(), add).await?;
-    print_change(&reply, args.json);
+    let summary = root_key::rotate_domain_key(&access, args.region.as_ref()).await?;
+    print_summary(&summary, args.json);
     Ok(())
+}
+
+async fn retire(args: &RetireArgs) -> Result<(), Failure> {
+    let file = args.opener.open(FileProvider::new(&args.file))?;
+    let access = args.region.access.open()?;
+    let show = |RetirementReport { summary, retired }| {
+        let answer = json!({ "summary": summary, "retired": retired });
+        say::answer(args.region.json, &answer, || {
+            say!("{summary}");
+            say!("`{}` now contains only that key.", args.file.display());
+            for key in &retired {
+                say!("Retired root key {key}: it no longer unlocks the nodes.");
+            }
+        });
+    };
+    Ok(root_key::retire::retire(&access, args.region.region.as_ref(), &file, show).await?)
 }
 
 async fn seal(args: &SealArgs) -> Result<(), Failure> {
@@ -200,14 +212,7 @@ async fn seal(args: &SealArgs) -> Result<(), Failure> {
             .tokens
             .push(root_tokens::new_recipient(token).await?);
     }
-    let mut written = Vec::new();
-    file.seal(&recipients, &mut OsEntropy, |shares| {
-        if let Some(output) = &output {
-            written = output.write(shares)?;
-        }
-        Ok::<_, Failure>(())
-    })?;
-    output.iter().try_for_each(ShareDirectory::finish)?;
+    let written = root_key::seal(&file, &recipients, output.as_ref())?;
     let answer = json!({ "file": args.file, "shares": written });
     say::answer(args.json, &answer, || {
         say!(
@@ -238,7 +243,6 @@ async fn seal(args: &SealArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Each node has its own memory: all are told.
 async fn unlock(args: &UnlockArgs) -> Result<(), Failure> {
     let request = match args.opener.opener()? {
         Opener::Passphrase(passphrase) => messages::UnlockRootKeyRequest {
@@ -255,29 +259,9 @@ async fn unlock(args: &UnlockArgs) -> Result<(), Failure> {
         },
     };
     let access = args.region.access.open()?;
-    let mut leader = access.leader(args.region.region.as_ref()).await?;
-    let status = leader.status(messages::StatusRequest::default()).await?;
-    let mut closed = Vec::new();
-    for member in &status.members {
-        let unlocked = async {
-            let mut node = access.operator().connect(&member.cluster).await?;
-            Ok::<_, Failure>(node.unlock_root_key(request.clone()).await?)
-        };
-        match unlocked.await {
-            Ok(reply) => print_change(&reply, args.region.json),
-            Err(error) => closed.push(format!("node {}: {}", member.node, error.explain())),
-        }
+    let report = root_key::unlock(&access, args.region.region.as_ref(), &request).await?;
+    for summary in &report.steps {
+        print_summary(summary, args.region.json);
     }
-    match closed.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::StillSealed(closed.join("\n"))),
-    }
-}
-
-pub(super) async fn leader_status(
-    access: &Access,
-    region: Option<&Region>,
-) -> Result<messages::NodeStatus, Failure> {
-    let mut leader = access.leader(region).await?;
-    Ok(leader.status(messages::StatusRequest::default()).await?)
+    Ok(Remainder::conclude(&report.remainders)?)
 }

@@ -59,7 +59,8 @@ pub async fn run(command: &RotationCommand) -> Result<(), Failure> {
     }
     if args.region.is_none() {
         for region in access.unlisted_regions(&access.views().await?) {
-            all.push((region.clone(), Err(Failure::UnlistedRegion(region))));
+            let unlisted = kms_procedures::ProcedureError::UnlistedRegion(region.clone());
+            all.push((region, Err(unlisted.into())));
         }
     }
     let answer: Vec<Value> = all.iter().map(as_json).collect();

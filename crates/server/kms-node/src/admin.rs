@@ -80,6 +80,7 @@ type Reply<T> = Result<T, AdminError>;
 fn done(summary: impl Into<String>) -> Reply<pb::ChangeReply> {
     Ok(pb::ChangeReply {
         summary: summary.into(),
+        ..pb::ChangeReply::default()
     })
 }
 
@@ -231,9 +232,12 @@ impl AdminHandler for Admin {
         let parameters = json!({ "node": node, "confirmation": confirmation });
         self.audited("RemoveNode", parameters, async {
             self.cost_of_node(node).await?.accept(&confirmation)?;
-            crate::audit::search::until_copied(&self.group, node).await;
+            let is_copied = crate::audit::search::until_copied(&self.group, node).await;
             self.group.remove(node).await.map_err(changed)?;
-            done(format!("node {node} is removed"))
+            Ok(pb::ChangeReply {
+                summary: format!("node {node} is removed"),
+                lacks_audit_copy: !is_copied,
+            })
         })
         .await
     }
@@ -491,6 +495,14 @@ impl AdminHandler for Admin {
             self.take_secrets(request),
         )
         .await
+    }
+
+    async fn repeat_revocations(
+        &self,
+        request: pb::RepeatRevocationsRequest,
+    ) -> Reply<pb::ChangeReply> {
+        let taken = self.take_revocations(request);
+        self.audited("RepeatRevocations", json!({}), taken).await
     }
 
     async fn record_backup(&self, request: pb::RecordBackupRequest) -> Reply<pb::ChangeReply> {

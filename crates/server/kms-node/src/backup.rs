@@ -13,6 +13,7 @@ pub mod evidence;
 mod local_key;
 pub(crate) mod manual;
 pub mod retention;
+pub(crate) mod same_disk;
 mod scheduled;
 pub mod signature;
 pub mod test_ciphertext;

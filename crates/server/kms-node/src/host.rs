@@ -2,5 +2,6 @@
 
 pub mod data_dir;
 pub(crate) mod file_changes;
+pub(crate) mod set_aside;
 pub(crate) mod space;
 pub(crate) mod state_watch;

@@ -211,7 +211,6 @@ impl SnapshotStore {
         self.save(applied)
     }
 
-    /// Kept beside the others for whoever wants to know what happened; only an operator removes it.
     fn set_aside(&self, path: &Path, why: &SnapshotError) -> io::Result<()> {
         let aside = path.with_extension("damaged");
         tracing::warn!(path = %path.display(), aside = %aside.display(), %why,

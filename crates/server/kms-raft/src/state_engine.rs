@@ -76,7 +76,6 @@ impl StateEngine for Sled {
 
     /// Renames the directory to the first free `state.broken-<n>`.
     fn set_aside(&self, dir: &Path) -> io::Result<PathBuf> {
-        // Kept beside the others: only an operator removes them (docs/adr/0002-storage.md).
         let free = (1u32..)
             .map(|n| dir.with_extension(format!("broken-{n}")))
             .find(|p| !p.exists());

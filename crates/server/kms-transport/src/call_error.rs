@@ -15,6 +15,9 @@ pub enum CallError {
     /// No connection, or it broke. The peer may have acted on the call.
     #[error("the peer could not be reached: {0}")]
     Unreachable(String),
+    /// Whoever has the member's address has another key, and got nothing of the call.
+    #[error("the node at the member's address does not have the member's key")]
+    OtherKey,
     /// No answer in time. The peer may have acted on the call.
     #[error("no response within {0:?}")]
     TimedOut(Duration),
@@ -39,7 +42,7 @@ impl CallError {
     pub fn never_sent(&self) -> bool {
         matches!(
             self,
-            Self::BackingOff | Self::NotAMember(_) | Self::OtherHistory(_)
+            Self::BackingOff | Self::OtherKey | Self::NotAMember(_) | Self::OtherHistory(_)
         )
     }
 }
@@ -48,6 +51,8 @@ impl From<Status> for CallError {
     fn from(status: Status) -> Self {
         if let Some(participation) = Participation::of_refusal(&status) {
             return Self::OtherHistory(participation);
+        } else if kms_pki::is_refused_key(&status) {
+            return Self::OtherKey;
         }
         // A status that this side made out of a broken connection has the error as its source; the
         // peer's has none.

@@ -7,10 +7,19 @@ use crate::{
 };
 use http::Uri;
 use hyper_util::client::legacy::connect::{HttpConnector, proxy::Tunnel};
-use kms_admin::{client_tls, connector};
-use kms_pki::TlsIdentity;
+use kms_admin::{connector, tls_endpoint};
+use kms_crypto::KeyPin;
+use kms_pki::{ServerKey, TlsIdentity};
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
-use tonic::transport::{Channel, Endpoint, Error};
+use tonic::transport::{Channel, Error};
+
+/// Which key a peer must have, besides a valid certificate.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum RequiredKey {
+    Any,
+    FromAuthority,
+    Pinned(KeyPin),
+}
 
 /// The own certificate and the way out.
 #[derive(Clone)]
@@ -66,9 +75,14 @@ impl Dialer {
         tls: &TlsIdentity,
         address: &str,
         name: &str,
+        required: RequiredKey,
     ) -> Result<Channel, Error> {
-        let endpoint = Endpoint::from_shared(format!("https://{address}"))?
-            .tls_config(client_tls(tls, name).timeout(self.connect_timeout))?
+        let accepts = move |server: ServerKey| match required {
+            RequiredKey::Any => true,
+            RequiredKey::FromAuthority => server.is_from_authority,
+            RequiredKey::Pinned(key) => key == server.key,
+        };
+        let endpoint = tls_endpoint(tls, address, name, self.connect_timeout, accepts)?
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             // Otherwise the next call would be the one to find out that the peer has vanished.

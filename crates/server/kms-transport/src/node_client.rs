@@ -127,6 +127,17 @@ pub trait NodeCalls: Send + Sync + 'static {
     /// Asks a node for the key of its certificate, at the address where its Region reaches it.
     async fn key(&self, node: NodeId, peer: &Peer, timeout: Duration) -> Result<KeyPin, CallError>;
 
+    /// Like [`Self::key`], but fails with [`CallError::OtherKey`] for a certificate from an issuer.
+    /// A simulation has none of those.
+    async fn certified_key(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        timeout: Duration,
+    ) -> Result<KeyPin, CallError> {
+        self.key(node, peer, timeout).await
+    }
+
     /// Asks a node which release it runs.
     async fn release(
         &self,
@@ -187,7 +198,7 @@ impl NodeClient {
     }
 
     fn link(&self, node: NodeId, peer: &Peer) -> Arc<Link> {
-        self.links.link(node, &peer.cluster, Lane::Calls)
+        self.links.link(node, peer, Lane::Calls)
     }
 
     async fn ask_boot(
@@ -198,7 +209,7 @@ impl NodeClient {
     ) -> Result<pb::BootReply, CallError> {
         let message = pb::BootRequest {};
         // A lane of its own: other links to a node that was away may still hold calls back.
-        let link = self.links.link(node, &peer.cluster, Lane::Admission);
+        let link = self.links.link(node, peer, Lane::Admission);
         link.call(timeout, async |channel| rpc(channel).boot(message).await)
             .await
     }
@@ -225,10 +236,7 @@ impl NodeCalls for NodeClient {
             padding: padding.into(),
         };
         let call = async |channel| rpc(channel).probe(message).await;
-        self.links
-            .link(node, &peer.cluster, lane)
-            .call(timeout, call)
-            .await
+        self.links.link(node, peer, lane).call(timeout, call).await
     }
 
     async fn forward(
@@ -355,7 +363,7 @@ impl NodeCalls for NodeClient {
         timeout: Duration,
     ) -> Result<u64, CallError> {
         let call = async |channel| rpc(channel).keep_audit(piece).await;
-        let link = self.links.link(node, &peer.cluster, Lane::Snapshot);
+        let link = self.links.link(node, peer, Lane::Snapshot);
         Ok(link.call(timeout, call).await?.kept_bytes)
     }
 
@@ -368,7 +376,7 @@ impl NodeCalls for NodeClient {
     ) -> Result<Bytes, CallError> {
         let message = pb::AskTokenRequest { question };
         let call = async |channel| rpc(channel).ask_token(message).await;
-        let link = self.links.link(node, &peer.cluster, Lane::Tokens);
+        let link = self.links.link(node, peer, Lane::Tokens);
         Ok(link.call(timeout, call).await?.answer)
     }
 
@@ -382,7 +390,7 @@ impl NodeCalls for NodeClient {
         let message = pb::IntroduceRequest {
             position: encode(&position),
         };
-        let link = self.links.link(node, &peer.cluster, Lane::Admission);
+        let link = self.links.link(node, peer, Lane::Admission);
         let reply = link
             .call(timeout, async |channel| {
                 rpc(channel).introduce(message).await
@@ -414,6 +422,17 @@ impl NodeCalls for NodeClient {
 
     async fn key(&self, node: NodeId, peer: &Peer, timeout: Duration) -> Result<KeyPin, CallError> {
         decoded(&self.ask_boot(node, peer, timeout).await?.key)
+    }
+
+    async fn certified_key(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        timeout: Duration,
+    ) -> Result<KeyPin, CallError> {
+        let call = async |channel| rpc(channel).boot(pb::BootRequest {}).await;
+        let link = self.links.link(node, peer, Lane::Newcomer);
+        decoded(&link.call(timeout, call).await?.key)
     }
 
     async fn release(

@@ -7,10 +7,11 @@ use crate::{
     call_error::CallError,
     caller_history::CallerHistory,
     caller_incarnation::{CallerIncarnation, PeerChannel},
-    dialer::Dialer,
+    dialer::{Dialer, RequiredKey},
 };
+use kms_crypto::KeyPin;
 use kms_pki::{TlsIdentity, tls_peer::node_name};
-use kms_raft::NodeHistory;
+use kms_raft::{NodeHistory, Peer};
 use kms_types::{Incarnation, NodeId, Region};
 use parking_lot::Mutex;
 use std::{
@@ -35,6 +36,8 @@ pub(crate) enum Lane {
     Tokens,
     /// Admission of nodes that start: not held up by what failed while they were away.
     Admission,
+    /// The first question to a new node, whose certificate must be from the authority itself.
+    Newcomer,
 }
 
 /// The connections from this node to the nodes of its own Region.
@@ -43,8 +46,11 @@ pub struct PeerLinks {
     region: Region,
     stamp: CallerIncarnation,
     dialer: Dialer,
-    links: Mutex<HashMap<(NodeId, String, Lane), Arc<Link>>>,
+    links: Mutex<HashMap<LinkId, Arc<Link>>>,
 }
+
+/// By address and key as well: a node that was added again is not called where or as what it was.
+type LinkId = (NodeId, Lane, String, Option<KeyPin>);
 
 impl PeerLinks {
     /// No connection is made before the first call; each call says of which incarnation the Region
@@ -64,15 +70,26 @@ impl PeerLinks {
         })
     }
 
-    /// The connection to a node. The node's certificate must carry its number: an address that
-    /// another node took over is not mistaken for it.
-    pub(crate) fn link(&self, node: NodeId, address: &str, lane: Lane) -> Arc<Link> {
+    /// The connection to a node. Its certificate must have its number, and its key once that is
+    /// pinned: whoever has taken over its address is not mistaken for it.
+    pub(crate) fn link(&self, node: NodeId, peer: &Peer, lane: Lane) -> Arc<Link> {
         let mut links = self.links.lock();
-        // By address as well: a node that was added again elsewhere is not called where it was.
-        let key = (node, address.to_owned(), lane);
-        let name = || node_name(&self.region, node);
-        let open = || Arc::new(Link::new(address, &name(), &self.dialer, &self.stamp));
-        links.entry(key).or_insert_with(open).clone()
+        let id = (node, lane, peer.cluster.clone(), peer.key);
+        if let Some(link) = links.get(&id) {
+            return link.clone();
+        } else if peer.key.is_some() {
+            links.remove(&(node, lane, peer.cluster.clone(), None));
+        }
+        let name = node_name(&self.region, node);
+        let link = Arc::new(Link {
+            required: match lane {
+                Lane::Newcomer => RequiredKey::FromAuthority,
+                _ => peer.key.map_or(RequiredKey::Any, RequiredKey::Pinned),
+            },
+            ..Link::new(&peer.cluster, &name, &self.dialer, &self.stamp)
+        });
+        links.insert(id, link.clone());
+        link
     }
 
     /// A node that could not be reached is back: it is called again at once.
@@ -80,7 +97,7 @@ impl PeerLinks {
         let links = self.links.lock();
         links
             .iter()
-            .filter(|((to, _, _), _)| *to == node)
+            .filter(|((to, ..), _)| *to == node)
             .for_each(|(_, link)| link.reset_backoff());
     }
 }
@@ -90,6 +107,7 @@ impl PeerLinks {
 pub(crate) struct Link {
     address: String,
     name: String,
+    required: RequiredKey,
     dialer: Dialer,
     stamp: CallerIncarnation,
     open: Mutex<Option<Open>>,
@@ -115,6 +133,7 @@ impl Link {
         Self {
             address: address.to_owned(),
             name: name.to_owned(),
+            required: RequiredKey::Any,
             dialer: dialer.clone(),
             stamp: stamp.clone(),
             open: Mutex::default(),
@@ -129,7 +148,9 @@ impl Link {
         let mut open = self.open.lock();
         let known = open.take().filter(|open| Arc::ptr_eq(&open.tls, &tls));
         let current = known.unwrap_or_else(|| {
-            let channel = self.dialer.channel(&tls, &self.address, &self.name);
+            let channel = self
+                .dialer
+                .channel(&tls, &self.address, &self.name, self.required);
             let channel = channel.map(|channel| self.stamp.channel(channel));
             let channel = channel.map_err(|e| e.to_string());
             Open { tls, channel }
@@ -175,7 +196,7 @@ impl Link {
         match &result {
             Err(CallError::Unreachable(_)) => self.gate.failed(Instant::now()),
             Err(CallError::TimedOut(_)) => {}
-            // A refusal is an answer as well: the peer is there.
+            // Somebody is there. Backing off would hide another key from a lagging node.
             _ => self.gate.succeeded(),
         }
         result

@@ -24,22 +24,28 @@ use kms_raft::{
 use kms_types::NodeId;
 use openraft::{
     Config, ConfigError, RPCTypes, RaftNetworkFactory, RaftNetworkV2,
+    async_runtime::watch::WatchReceiver,
     errors::{
         NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Timeout, Unreachable,
     },
+    metrics::RaftServerMetrics,
     network::{Backoff, RPCOption, stream_append_sequential},
     raft::{AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse},
+    type_config::alias::WatchReceiverOf,
 };
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Makes Raft clients for the nodes of the Region.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct RaftNetwork {
     own: NodeId,
     links: Arc<PeerLinks>,
     positions: Arc<NodePositions>,
     leases: Arc<Leases>,
+    metrics: Arc<OnceLock<ServerMetrics>>,
 }
+
+type ServerMetrics = WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>;
 
 impl RaftNetwork {
     /// `own` is this node; `positions` remembers what the others answer, and `leases` say when
@@ -55,6 +61,7 @@ impl RaftNetwork {
             links,
             positions,
             leases,
+            metrics: Arc::default(),
         }
     }
 
@@ -68,11 +75,15 @@ impl RaftNetwork {
         log: LogStore,
         machine: StateMachine,
     ) -> BoxFuture<'static, Result<Raft, RaftError<TypeConfig, ConfigError>>> {
-        Box::pin(Raft::new(self.own, settings, self, log, machine))
+        Box::pin(async move {
+            let metrics = self.metrics.clone();
+            let raft = Raft::new(self.own, settings, self, log, machine).await?;
+            metrics.get_or_init(|| raft.server_metrics());
+            Ok(raft)
+        })
     }
 
     fn connection(&self, target: NodeId, peer: &Peer, lane: Lane) -> RaftConnection {
-        let link = self.links.link(target, &peer.cluster, lane);
         let purpose = if matches!(lane, Lane::Heartbeat) {
             Purpose::Heartbeats
         } else {
@@ -81,8 +92,9 @@ impl RaftNetwork {
         RaftConnection {
             own: self.own,
             target,
-            control: self.links.link(target, &peer.cluster, Lane::Heartbeat),
-            link,
+            lane,
+            links: self.links.clone(),
+            metrics: self.metrics.clone(),
             appends: AppendStream::default(),
             acknowledged: Acknowledged::new(purpose),
             peer: peer.clone(),
@@ -109,13 +121,12 @@ impl RaftNetworkFactory<TypeConfig> for RaftNetwork {
 }
 
 /// Raft calls to one node.
-#[derive(Debug)]
 pub struct RaftConnection {
     own: NodeId,
     target: NodeId,
-    /// For leadership transfers, which are needed most when entries are stuck.
-    control: Arc<Link>,
-    link: Arc<Link>,
+    lane: Lane,
+    links: Arc<PeerLinks>,
+    metrics: Arc<OnceLock<ServerMetrics>>,
     appends: AppendStream,
     acknowledged: Acknowledged,
     peer: Peer,
@@ -126,6 +137,18 @@ pub struct RaftConnection {
 type Answer<T> = Result<T, RPCError<TypeConfig>>;
 
 impl RaftConnection {
+    /// openraft keeps this client when the member's key is pinned later, as in a new Region.
+    fn link(&mut self, lane: Lane) -> Arc<Link> {
+        if let (None, Some(metrics)) = (self.peer.key, self.metrics.get()) {
+            let members = &metrics.borrow_watched().membership_config;
+            self.peer.key = members.get_node(&self.target).and_then(|it| it.key);
+            if self.peer.key.is_some() {
+                self.appends = AppendStream::default();
+            }
+        }
+        self.links.link(self.target, &self.peer, lane)
+    }
+
     fn failed(&self, action: RPCTypes, error: CallError) -> RPCError<TypeConfig> {
         match error {
             CallError::TimedOut(timeout) => RPCError::Timeout(Timeout {
@@ -164,7 +187,7 @@ impl RaftConnection {
     }
 
     async fn ask_vote(
-        &self,
+        &mut self,
         request: VoteRequest,
         option: RPCOption,
         pre: PreVote,
@@ -181,7 +204,7 @@ impl RaftConnection {
             PreVote::No => option.soft_ttl(),
         };
         let reply = self
-            .link
+            .link(self.lane)
             .call(limit, call)
             .await
             .map_err(|e| self.failed(RPCTypes::Vote, e))?;
@@ -214,8 +237,9 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         option: RPCOption,
     ) -> Answer<AppendResult<TypeConfig>> {
         let packed = pack_append(&request);
+        let link = self.link(self.lane);
         let call = |channel| self.appends.send(channel, packed.message);
-        let reply = self.link.call(option.soft_ttl(), call).await;
+        let reply = link.call(option.soft_ttl(), call).await;
         let reply = reply.map_err(|e| self.failed(RPCTypes::AppendEntries, e))?;
         let answer = after_cut(self.decoded(&reply.response)?, packed.cut_after);
         // What the node holds if it agrees. A heartbeat brings nothing, and confirms the entry that
@@ -262,13 +286,8 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let meta: SnapshotMeta = snapshot.meta;
-        let send = snapshot_outbox::send(
-            &self.link,
-            vote,
-            &meta,
-            snapshot.snapshot,
-            option.soft_ttl(),
-        );
+        let link = self.link(self.lane);
+        let send = snapshot_outbox::send(&link, vote, &meta, snapshot.snapshot, option.soft_ttl());
         tokio::select! {
             // openraft needs it no more, for instance because this node has stopped leading.
             closed = cancel => Err(StreamingError::Closed(closed)),
@@ -288,7 +307,9 @@ impl RaftNetworkV2<TypeConfig> for RaftConnection {
             request: pack_transfer(&request),
         };
         let call = async |channel| client(channel).transfer_leader(message).await;
-        let reply = self.control.call(option.soft_ttl(), call).await;
+        // A transfer is needed most when entries are stuck.
+        let link = self.link(Lane::Heartbeat);
+        let reply = link.call(option.soft_ttl(), call).await;
         let reply = reply.map_err(|e| self.failed(RPCTypes::TransferLeader, e))?;
         self.decoded(&reply.response)
     }

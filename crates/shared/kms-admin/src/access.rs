@@ -6,6 +6,7 @@ use kms_os::{
     error::{damaged, io_error},
     file::replace_private,
 };
+use kms_pki::TlsPeer;
 use kms_state::NodeAddresses;
 use kms_types::Region;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,7 @@ use crate::{
     key_stop::RegionContact,
     node_file::Role,
     operator::{NodeView, Operator},
+    pins::{PinStore, RegionPins},
 };
 
 /// A Region elects a leader well within this time.
@@ -101,7 +103,7 @@ impl Access {
             &file("operator.key"),
         )?;
         Ok(Self {
-            operator,
+            operator: operator.with_pins(PinStore::of_directory(folder)?),
             way: Way::Regions(contacts),
             folder: Some(folder.to_owned()),
             local: None,
@@ -131,6 +133,15 @@ impl Access {
             way: Way::Regions(contacts),
             folder: None,
             local: None,
+        }
+    }
+
+    /// Reaches the same nodes as another operator.
+    #[must_use]
+    pub fn as_operator(&self, operator: Operator) -> Self {
+        Self {
+            operator,
+            ..self.clone()
         }
     }
 
@@ -250,15 +261,22 @@ impl Access {
 
     async fn leader_among(&self, contact: &Contact) -> Result<AdminClient, OperatorError> {
         let Contact { region, nodes, .. } = contact;
-        let answers = join_all(nodes.iter().map(|node| self.operator.status(node))).await;
+        let asked = nodes
+            .iter()
+            .map(|at| status_in(&self.operator, at, Some(region)));
         let mut views = Vec::new();
         let mut silence = None;
-        for answer in answers {
+        for answer in join_all(asked).await {
             match answer {
+                Err(error @ OperatorError::OtherRegion { .. }) => silence = Some(error),
                 Ok(view) => views.push(view),
                 Err(error) => silence = silence.or(Some(error)),
             }
         }
+        self.operator.learn(&views);
+        let pins = self.operator.pins().get();
+        let reports = Vec::from_iter(views.iter().filter_map(|it| it.report.clone()));
+        views.retain(|view| !view.report.iter().any(|it| pins.is_outcast(it, &reports)));
         // A replaced node may run again at the listed address, while its successor has another.
         let is_excluded = |view: &NodeView| {
             let directory = view.directory.as_ref();
@@ -292,7 +310,7 @@ impl Access {
         let address =
             address.filter(|at| newest.is_leader() || !nodes.iter().any(|node| node == at));
         match address {
-            Some(address) => self.operator.connect(address).await,
+            Some(address) => connect_in(&self.operator, address, region.as_str()).await,
             None => Err(OperatorError::NoLeader(region.clone())),
         }
     }
@@ -338,11 +356,29 @@ impl Access {
         let (Some(folder), Way::Regions(known)) = (&self.folder, &self.way) else {
             return Ok(());
         };
-        let others = known
-            .iter()
-            .filter(|contact| contact.region != found.region);
-        let contacts: Vec<&Contact> = others.chain([&found]).collect();
-        Contact::write_all(folder, &contacts)
+        // The order stays, because commands go to the first Region by default.
+        let mut contacts = known.clone();
+        match contacts.iter_mut().find(|it| it.region == found.region) {
+            Some(contact) => *contact = found,
+            None => contacts.push(found),
+        }
+        match contacts == *known {
+            true => Ok(()),
+            false => Contact::write_all(folder, &contacts),
+        }
+    }
+
+    /// Takes a removed Region out of the operator directory.
+    pub fn forget(&self, removed: &Region) -> Result<(), OperatorError> {
+        (self.operator.pins()).update(|pins| pins.set(removed, RegionPins::new()));
+        let (Some(folder), Way::Regions(known)) = (&self.folder, &self.way) else {
+            return Ok(());
+        };
+        let others = Vec::from_iter(known.iter().filter(|it| it.region != *removed));
+        match others.len() == known.len() {
+            true => Ok(()),
+            false => Contact::write_all(folder, &others),
+        }
     }
 
     /// Who asks.
@@ -383,6 +419,10 @@ impl Access {
             match self.views_now().await {
                 Err(_) if attempt < START_ATTEMPTS && began.elapsed() < START_WAIT => {
                     tokio::time::sleep(LEADER_PAUSE).await
+                }
+                // A node may have been refused for a key that is pinned now.
+                Ok(seen) if self.operator.learn(&seen.views) && !seen.errors.is_empty() => {
+                    return self.views_now().await;
                 }
                 done => return done,
             }
@@ -494,11 +534,26 @@ async fn remote(
 ) -> Result<AdminClient, OperatorError> {
     let view = status_in(operator, address, region).await?;
     let address = view.leader_address().unwrap_or(address);
-    operator.connect(address).await
+    connect_in(operator, address, &view.region).await
+}
+
+async fn connect_in(
+    operator: &Operator,
+    address: &str,
+    wanted: &str,
+) -> Result<AdminClient, OperatorError> {
+    let client = operator.connect(address).await?;
+    match &client.server().peer {
+        TlsPeer::Node { region, .. } if region.as_str() == wanted => Ok(client),
+        peer => Err(OperatorError::Node {
+            address: address.to_owned(),
+            error: AdminError::Unavailable(format!("it has the certificate of {peer}")),
+        }),
+    }
 }
 
 /// Returns a node's status; a node of another Region than the named one is refused.
-async fn status_in(
+pub async fn status_in(
     operator: &Operator,
     address: &str,
     region: Option<&Region>,

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Set to `1`, this environment variable confirms `local clock advance` and `local down --wipe`.
-/// It confirms no other command, and a console removes it from the commands that it starts.
+/// It confirms no other command, and none that is [unattended](ConfirmArgs::set_unattended).
 pub const ASSUME_YES: &str = "MERIDIAN_LOCAL_ASSUME_YES";
 
 /// What a command takes away that does not come back.
@@ -33,6 +33,8 @@ pub struct ConfirmArgs {
     /// the name to type.
     #[arg(long, value_name = "NAME")]
     confirm: Option<String>,
+    #[arg(skip)]
+    is_unattended: bool,
 }
 
 impl ConfirmArgs {
@@ -40,13 +42,24 @@ impl ConfirmArgs {
     pub fn typed(name: impl ToString) -> Self {
         Self {
             confirm: Some(name.to_string()),
+            is_unattended: true,
         }
+    }
+
+    /// For a command that a server runs for a client. That server's terminal and environment are
+    /// not the client's, so only `--confirm` accepts a loss.
+    pub fn set_unattended(&mut self) {
+        self.is_unattended = true;
+    }
+
+    fn is_assumed(&self) -> bool {
+        !self.is_unattended && env::var_os(ASSUME_YES).is_some_and(|value| value == "1")
     }
 
     /// Like [`Self::of`], but [`ASSUME_YES`] can replace the question. A wrong `--confirm` is
     /// refused even then.
     pub fn of_or_assumed(&self, cost: &Cost) -> Result<(), ConfirmError> {
-        if self.confirm.is_none() && is_assumed() {
+        if self.confirm.is_none() && self.is_assumed() {
             for loss in &cost.losses {
                 kms_os::say_err!("meridian: {loss}; accepted because {ASSUME_YES}=1");
             }
@@ -54,6 +67,7 @@ impl ConfirmArgs {
         }
         match self.of(cost) {
             Ok(_) => Ok(()),
+            Err(error) if self.is_unattended => Err(error),
             Err(error) => Err(error.with_alternative(format!("set {ASSUME_YES}=1"))),
         }
     }
@@ -66,7 +80,7 @@ impl ConfirmArgs {
         &self,
         mut query: impl FnMut() -> F,
     ) -> Result<(), E> {
-        match self.confirm.is_some() || is_assumed() {
+        match self.confirm.is_some() || self.is_assumed() {
             true => Ok(self.of_or_assumed(&query().await?)?),
             false => confirm_until_unchanged(query, |cost| self.of_or_assumed(cost)).await,
         }
@@ -79,6 +93,16 @@ impl ConfirmArgs {
         client: &mut AdminClient,
         command: Command,
     ) -> Result<String, OperatorError> {
+        self.of_command_and(client, command, &[]).await
+    }
+
+    /// Like [`Self::of_command`], in one question with losses that the Region does not know of.
+    pub async fn of_command_and(
+        &self,
+        client: &mut AdminClient,
+        command: Command,
+        more: &[String],
+    ) -> Result<String, OperatorError> {
         if let Some(typed) = &self.confirm {
             return Ok(typed.clone());
         }
@@ -88,7 +112,7 @@ impl ConfirmArgs {
             let answer = client.clone().cost(CostRequest { command }).await;
             let cost = answer.map_err(OperatorError::Refused)?;
             Ok(Cost {
-                losses: cost.losses,
+                losses: [&cost.losses, more].concat(),
                 name: cost.name,
             })
         };
@@ -103,7 +127,7 @@ impl ConfirmArgs {
         }
         let typed = match &self.confirm {
             Some(typed) => typed.clone(),
-            None if io::stdin().is_terminal() => ask(cost),
+            None if !self.is_unattended && io::stdin().is_terminal() => ask(cost),
             None => {
                 return Err(ConfirmError::Needed {
                     losses: losses.join(".\n"),
@@ -131,10 +155,6 @@ impl ConfirmError {
         }
         self
     }
-}
-
-fn is_assumed() -> bool {
-    env::var_os(ASSUME_YES).is_some_and(|value| value == "1")
 }
 
 /// A prompt can stay open for hours, and its answer accepts only the losses that it showed.

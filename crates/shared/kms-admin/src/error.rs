@@ -87,6 +87,17 @@ pub enum OperatorError {
         /// The Region that was named.
         wanted: Region,
     },
+    /// A secret is for a member, and this node is not known to be one.
+    #[error(
+        "the node at {address} gets no secret, because its key is not pinned as that of a member: \
+         check it with `meridian node pin --in {region}`"
+    )]
+    NotPinned {
+        /// The node's address.
+        address: String,
+        /// The Region that the secret is for.
+        region: Region,
+    },
     /// A node of another release.
     #[error("cannot parse the node's response; check that it runs the same release: {0}")]
     OtherAnswer(String),

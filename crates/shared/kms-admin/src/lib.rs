@@ -15,6 +15,7 @@ pub mod node_file;
 pub mod operator;
 mod order;
 mod order_action;
+pub mod pins;
 pub mod readmission;
 mod service;
 mod tls;
@@ -36,4 +37,4 @@ pub use order::{
 };
 pub use order_action::OrderedRequest;
 pub use service::{AdminClient, AdminError, AdminHandler, AdminService, BackupParts};
-pub use tls::{client_tls, connector};
+pub use tls::{connector, tls_endpoint};

@@ -6,13 +6,19 @@ use kms_types::NodeId;
 use serde::Serialize;
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use crate::{AdminClient, AdminError, OperatorError, admin_messages as messages};
+use crate::{
+    AdminClient, AdminError, OperatorError, admin_messages as messages,
+    pins::{MembersReport, PinStore},
+};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An operator's identity.
+/// An operator's identity, and the keys by which it knows the nodes.
 #[derive(Debug, Clone)]
-pub struct Operator(TlsIdentity);
+pub struct Operator {
+    identity: TlsIdentity,
+    pins: PinStore,
+}
 
 /// What one node says of itself and its Region.
 #[derive(Debug, Clone, Serialize)]
@@ -98,6 +104,8 @@ pub struct NodeView {
     pub level_wait: Option<String>,
     /// Time since it started.
     pub uptime_ms: u64,
+    #[serde(skip)]
+    pub(crate) report: Option<MembersReport>,
 }
 
 /// One of the keys that a Region's key materials lie under.
@@ -173,19 +181,6 @@ pub struct IdentityView {
     pub lost_changes: Vec<String>,
     /// True if the Region holds the identity key, so that users and sessions can call it.
     pub ready: bool,
-}
-
-impl IdentityView {
-    /// Only this Region has its alarm, so the alarm ends with the Region's removal.
-    pub fn warn_before_removal(&self) {
-        if !self.lost_changes.is_empty() {
-            kms_os::say_err!(
-                "WARNING: no other Region may know that the identity home lacks the last changes \
-                 of {}. Repeat them there.",
-                kms_os::table::escape_text(&self.lost_changes.join(", "))
-            );
-        }
-    }
 }
 
 /// One member of a Raft group.
@@ -267,7 +262,8 @@ impl NodeView {
 
 impl From<TlsIdentity> for Operator {
     fn from(identity: TlsIdentity) -> Self {
-        Self(identity)
+        let pins = PinStore::default();
+        Self { identity, pins }
     }
 }
 
@@ -275,44 +271,83 @@ impl Operator {
     /// From PEM files.
     pub fn load(ca: &Path, cert: &Path, key: &Path) -> Result<Self, OperatorError> {
         let identity = TlsIdentity::load(ca, cert, key);
-        identity
-            .map(Self)
-            .map_err(|error| OperatorError::Identity(error.into()))
+        let identity = identity.map_err(|error| OperatorError::Identity(error.into()))?;
+        Ok(Self::from(identity).with_pins(PinStore::beside(cert)?))
+    }
+
+    /// Goes by other pins.
+    #[must_use]
+    pub fn with_pins(self, pins: PinStore) -> Self {
+        Self { pins, ..self }
+    }
+
+    /// Returns the keys by which it knows the nodes.
+    pub fn pins(&self) -> &PinStore {
+        &self.pins
+    }
+
+    /// Updates the pins from all responses of one round. Returns `true` after a change.
+    pub(crate) fn learn(&self, views: &[NodeView]) -> bool {
+        let reports = Vec::from_iter(views.iter().filter_map(|it| it.report.clone()));
+        let before = self.pins.get();
+        self.pins.update(|pins| pins.learn(&reports));
+        self.pins.get() != before
     }
 
     pub(crate) fn identity(&self) -> &TlsIdentity {
-        &self.0
+        &self.identity
     }
 
     /// True for who has this key.
     pub fn is(&self, key: &[u8; 32]) -> bool {
-        self.0.key().bytes() == *key
+        self.identity.key().bytes() == *key
     }
 
     /// A connection to the node at `address`.
     pub async fn connect(&self, address: &str) -> Result<AdminClient, OperatorError> {
-        AdminClient::connect(address, &self.0)
-            .await
-            .map_err(at(address))
+        self.dial(address).await.map_err(at(address))
+    }
+
+    pub(crate) async fn dial(&self, address: &str) -> Result<AdminClient, AdminError> {
+        AdminClient::connect(address, &self.identity, self.pins.get()).await
     }
 
     /// What the node at `address` says, if it says so soon.
     pub async fn status(&self, address: &str) -> Result<NodeView, OperatorError> {
-        let silent = |_| OperatorError::Silent {
-            address: address.to_owned(),
-            after: STATUS_TIMEOUT,
-        };
         let mut client = self.connect(address).await?;
-        let request = messages::StatusRequest {
-            // It would read the whole state.
-            with_state_hash: false,
+        let status = status_of(&mut client).await?;
+        let member = |it: &messages::Member| {
+            let key = it.key.as_ref().and_then(|key| key.parse().ok());
+            (it.node, (it.cluster.clone(), key))
         };
-        tokio::time::timeout(STATUS_TIMEOUT, client.status(request))
-            .await
-            .map_err(silent)?
-            .map(view)
-            .map_err(at(address))
+        let report = Some(MembersReport {
+            server: client.server().clone(),
+            members: status.members.iter().map(member).collect(),
+        });
+        Ok(NodeView {
+            report,
+            ..view(status)
+        })
     }
+
+    /// Like [`Self::status`], as the node has sent it.
+    pub async fn whole_status(&self, address: &str) -> Result<messages::NodeStatus, OperatorError> {
+        status_of(&mut self.connect(address).await?).await
+    }
+}
+
+async fn status_of(client: &mut AdminClient) -> Result<messages::NodeStatus, OperatorError> {
+    let address = client.address.clone();
+    let silent = |_| OperatorError::Silent {
+        address: address.clone(),
+        after: STATUS_TIMEOUT,
+    };
+    let request = messages::StatusRequest {
+        // It would read the whole state.
+        with_state_hash: false,
+    };
+    let status = tokio::time::timeout(STATUS_TIMEOUT, client.status(request)).await;
+    status.map_err(silent)?.map_err(at(&address))
 }
 
 /// For `map_err`: names the node.
@@ -400,6 +435,7 @@ pub(crate) fn view(status: messages::NodeStatus) -> NodeView {
         knows_level: status.knows_level,
         level_wait: status.level_wait,
         uptime_ms: status.uptime_ms,
+        report: None,
     }
 }
 

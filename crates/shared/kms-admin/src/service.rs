@@ -7,23 +7,26 @@
 use crate::{
     OrderedRequest,
     admin_messages::{self as pb, admin_client::AdminClient as Rpc, admin_server::Admin},
-    client_tls, connector,
+    connector,
     limits::{
         ADMIN_TIMEOUT, CONNECT_TIMEOUT, LONG_ADMIN_TIMEOUT, MAX_ADMIN_MESSAGE_BYTES,
         MAX_ORDER_REPLY_BYTES,
     },
     order::OrderSigner,
+    pins::{PinnedClient, Pins, ServerTrust},
+    tls_endpoint,
 };
 use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use kms_os::{error::explain, system::now};
-use kms_pki::{TlsIdentity, tls_peer::any_node_name};
+use kms_pki::{ServerKey, TlsIdentity, TlsPeer, tls_peer::any_node_name};
 use kms_region::Order;
-use std::{error::Error, fmt, sync::Arc, time::Duration};
-use tonic::{
-    Code, Request, Response, Status,
-    metadata::MetadataValue,
-    transport::{Channel, Endpoint},
+use std::{
+    error::Error,
+    fmt,
+    sync::{Arc, OnceLock},
+    time::Duration,
 };
+use tonic::{Code, Request, Response, Status, metadata::MetadataValue, transport::Channel};
 
 /// Why a command was not carried out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -152,6 +155,11 @@ pub trait AdminHandler: Send + Sync + 'static {
     async fn rescue_key(&self, request: pb::RescueKeyRequest) -> Reply<pb::RescueKeyReply>;
     /// Gives the identity home the secrets of access keys.
     async fn restore_secrets(&self, request: pb::RestoreSecretsRequest) -> Reply<pb::ChangeReply>;
+    /// Repeats the revocations in the backup of a former identity home.
+    async fn repeat_revocations(
+        &self,
+        request: pb::RepeatRevocationsRequest,
+    ) -> Reply<pb::ChangeReply>;
     /// Notes that a manual backup is stored.
     async fn record_backup(&self, request: pb::RecordBackupRequest) -> Reply<pb::ChangeReply>;
     /// Takes audit records that a recovery has read from the backups.
@@ -276,6 +284,7 @@ macro_rules! time_limit {
 macro_rules! calls {
     (
         {$(#[$doc:meta] $call:ident($request:ident) -> $reply:ident $(, $limit:ident)?;)*}
+        secret {$(#[$secret_doc:meta] $secret:ident($secret_request:ident);)*}
         signed {
             $(#[$signed_doc:meta] $signed:ident($signed_request:ident) -> $signed_reply:ident;)*
         }
@@ -305,11 +314,24 @@ macro_rules! calls {
             ) -> Result<Response<pb::$reply>, Status> {
                 Ok(Response::new(self.0.$call(request.into_inner()).await?))
             })*
+            $(async fn $secret(
+                &self,
+                request: Request<pb::$secret_request>,
+            ) -> Result<Response<pb::ChangeReply>, Status> {
+                Ok(Response::new(self.0.$secret(request.into_inner()).await?))
+            })*
             $(async fn $signed(
                 &self,
                 request: Request<pb::$signed_request>,
             ) -> Result<Response<pb::$signed_reply>, Status> {
                 Ok(Response::new(self.0.$signed(request.into_inner()).await?))
+            })*
+        }
+
+        impl PinnedClient {
+            $(#[$secret_doc]
+            pub async fn $secret(&mut self, request: pb::$secret_request) -> Reply<pb::ChangeReply> {
+                Ok(self.rpc.$secret(within(ADMIN_TIMEOUT, request)).await?.into_inner())
             })*
         }
 
@@ -337,6 +359,8 @@ macro_rules! calls {
 pub struct AdminClient {
     rpc: Rpc<Channel>,
     orders: OrderSigner,
+    pub(crate) address: String,
+    server: ServerKey,
 }
 
 impl fmt::Debug for AdminClient {
@@ -346,27 +370,55 @@ impl fmt::Debug for AdminClient {
 }
 
 impl AdminClient {
-    /// Connects to the `cluster` address of any node of the deployment.
-    pub async fn connect(address: &str, tls: &TlsIdentity) -> Result<Self, AdminError> {
-        let unreachable = |error: tonic::transport::Error| {
-            // tonic's layers only repeat the cause.
-            let chain = std::iter::successors(Some(&error as &dyn Error), |&error| error.source());
-            AdminError::Unavailable(chain.last().unwrap_or(&error).to_string())
+    /// Connects to the `cluster` address of any node that the pins do not refuse.
+    pub(crate) async fn connect(
+        address: &str,
+        tls: &TlsIdentity,
+        pins: Pins,
+    ) -> Result<Self, AdminError> {
+        let first = Arc::new(OnceLock::new());
+        let accepts = {
+            let first = first.clone();
+            let address = address.to_owned();
+            // tonic reconnects by itself, and must then find the same node.
+            move |server: ServerKey| {
+                first.get_or_init(|| server.clone()).key == server.key
+                    && pins.judge(&address, &server) != ServerTrust::Refused
+            }
         };
-        let endpoint = Endpoint::from_shared(format!("https://{address}"))
-            .map_err(|e| AdminError::Invalid(format!("`{address}`: {e}")))?
-            // An operator names an address and no node, so every node's certificate will do.
-            .tls_config(client_tls(tls, &any_node_name()).timeout(CONNECT_TIMEOUT))
-            .map_err(|e| AdminError::Invalid(explain(&e)))?
+        let endpoint = tls_endpoint(tls, address, &any_node_name(), CONNECT_TIMEOUT, accepts)
+            .map_err(|e| AdminError::Invalid(format!("`{address}`: {}", explain(&e))))?
             // A node that is gone is not waited for as long as a call may take.
             .http2_keep_alive_interval(ADMIN_TIMEOUT / 2)
             .keep_alive_timeout(ADMIN_TIMEOUT / 2);
         let channel = endpoint.connect_with_connector(connector(address, CONNECT_TIMEOUT));
-        let channel = channel.await.map_err(unreachable)?;
-        Ok(Self {
-            rpc: Rpc::new(channel).max_decoding_message_size(MAX_ADMIN_MESSAGE_BYTES),
-            orders: OrderSigner::new(tls),
-        })
+        match (channel.await, first.get().cloned()) {
+            (Ok(channel), Some(server)) => Ok(Self {
+                rpc: Rpc::new(channel).max_decoding_message_size(MAX_ADMIN_MESSAGE_BYTES),
+                orders: OrderSigner::new(tls),
+                address: address.to_owned(),
+                server,
+            }),
+            (Ok(_), None) => Err(AdminError::Unavailable("it has no certificate".into())),
+            (Err(error), Some(ServerKey { peer, key, .. })) if kms_pki::is_refused_key(&error) => {
+                Err(AdminError::Unavailable(format!(
+                    "it claims to be {peer} with the key {key}, which is not the key that \
+                     pins.json has for this member. If you have replaced it, run `meridian node \
+                     pin`"
+                )))
+            }
+            (Err(error), _) => {
+                // tonic's layers only repeat the cause.
+                let chain = std::iter::successors(Some(&error as &dyn Error), |&it| it.source());
+                let cause = chain.last().unwrap_or(&error).to_string();
+                Err(AdminError::Unavailable(cause))
+            }
+        }
+    }
+
+    /// Returns what the node's certificate has proven.
+    pub fn server(&self) -> &ServerKey {
+        &self.server
     }
 
     /// Returns what the node knows. A node that is older than the previous release is refused,
@@ -380,6 +432,12 @@ impl AdminClient {
             .status(within(ADMIN_TIMEOUT, request))
             .await?
             .into_inner();
+        let peer = &self.server.peer;
+        if !matches!(peer, TlsPeer::Node { region, node } if (region.as_str(), *node) == (&status.region, status.node))
+        {
+            let why = format!("it has the certificate of {peer}, but speaks for another node");
+            return Err(AdminError::Unavailable(why));
+        }
         // Every node has sent this field since 0.4.0.
         match status.backup_failure {
             Some(_) => Ok(status),
@@ -473,8 +531,6 @@ calls! {
         add_domain_key(AddDomainKeyRequest) -> ChangeReply;
         /// Ends that earlier root keys open the Region.
         retire_root_keys(RetireRootKeysRequest) -> ChangeReply;
-        /// Opens the sealed root key file of this node.
-        unlock_root_key(UnlockRootKeyRequest) -> ChangeReply;
         /// What the node's audit log has.
         search_audit(SearchAuditRequest) -> SearchAuditReply;
         /// What lay under the domain key before the present one.
@@ -487,8 +543,8 @@ calls! {
         deployment(DeploymentRequest) -> DeploymentReply;
         /// Gives a key the default policy.
         rescue_key(RescueKeyRequest) -> RescueKeyReply;
-        /// Gives the identity home the secrets of access keys.
-        restore_secrets(RestoreSecretsRequest) -> ChangeReply;
+        /// Repeats the revocations in the backup of a former identity home.
+        repeat_revocations(RepeatRevocationsRequest) -> ChangeReply;
         /// Notes that a manual backup is stored.
         record_backup(RecordBackupRequest) -> ChangeReply;
         /// Takes audit records that a recovery has read from the backups.
@@ -507,6 +563,12 @@ calls! {
         acknowledge_alarms(AcknowledgeAlarmsRequest) -> ChangeReply;
         /// Lists, records or acknowledges exposed secrets.
         exposures(ExposuresRequest) -> ExposuresReply;
+    }
+    secret {
+        /// Opens the sealed root key file of this node.
+        unlock_root_key(UnlockRootKeyRequest);
+        /// Gives the identity home the secrets of access keys.
+        restore_secrets(RestoreSecretsRequest);
     }
     signed {
         /// Makes the node's Region primary of keys.

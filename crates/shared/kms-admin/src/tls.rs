@@ -2,10 +2,10 @@
 
 use hyper_util::rt::TokioIo;
 use kms_os::net::{self, Staleness};
-use kms_pki::TlsIdentity;
+use kms_pki::{ServerKey, TlsIdentity};
 use std::{io, time::Duration};
 use tokio::net::TcpStream;
-use tonic::transport::{Certificate, ClientTlsConfig, Identity, Uri};
+use tonic::transport::{ClientTlsConfig, Endpoint, Error, Identity, Uri};
 use tower::{service_fn, util::BoxService};
 
 /// Returns the connector for a cluster port. Its endpoint must not have a `connect_timeout`, which
@@ -22,11 +22,20 @@ pub fn connector(address: &str, limit: Duration) -> BoxService<Uri, TokioIo<TcpS
     }))
 }
 
-/// Returns the settings for connecting as `identity` to a server whose certificate has `name`.
-pub fn client_tls(identity: &TlsIdentity, name: &str) -> ClientTlsConfig {
-    let (authority, certificate, key) = identity.to_pem();
-    ClientTlsConfig::new()
+/// Returns the endpoint for connecting as `identity` to a server whose certificate has `name`, and
+/// a key that the caller `accepts`.
+pub fn tls_endpoint(
+    identity: &TlsIdentity,
+    address: &str,
+    name: &str,
+    limit: Duration,
+    accepts: impl Fn(ServerKey) -> bool + Send + Sync + 'static,
+) -> Result<Endpoint, Error> {
+    let (_, certificate, key) = identity.to_pem();
+    let settings = ClientTlsConfig::new()
         .identity(Identity::from_pem(certificate, key))
-        .ca_certificate(Certificate::from_pem(authority))
         .domain_name(name)
+        .timeout(limit);
+    Endpoint::from_shared(format!("https://{address}"))?
+        .tls_config_with_verifier(settings, identity.verifier(accepts))
 }

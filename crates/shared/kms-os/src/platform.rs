@@ -61,9 +61,15 @@ pub fn raise_open_file_limit(wanted: u64) -> u64 {
 
 /// Turns off core files for this process and its children.
 pub fn disable_core_files() -> io::Result<()> {
+    // Linux ignores a limit of 0 for a crash handler behind a pipe, but dumps nothing at 1.
+    let limit = getrlimit(Resource::Core).maximum.map_or(1, |it| it.min(1));
+    #[cfg(target_os = "linux")]
+    if limit == 0 {
+        protect_memory()?;
+    }
     let none = Rlimit {
-        current: Some(0),
-        maximum: Some(0),
+        current: Some(limit),
+        maximum: Some(limit),
     };
     Ok(setrlimit(Resource::Core, none)?)
 }

@@ -105,6 +105,12 @@ pub fn is_unsafe(character: char) -> bool {
         )
 }
 
+/// Puts each item, escaped, on an indented line of its own, for the end of a message.
+pub fn indented_lines(items: &[String]) -> String {
+    let escaped = items.iter().map(|item| escape_text(item));
+    escaped.map(|item| format!("\n  {item}")).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,11 +2,15 @@
 //!
 //! Both sides always authenticate; there is no setting that turns that off.
 
-use crate::tls_peer::{TlsPeer, TlsPeerError, key_pin};
+use crate::{
+    server_key::{KeyVerifier, ServerKey},
+    tls_peer::{TlsPeer, TlsPeerError, key_pin},
+};
 use kms_crypto::KeyPin;
 use kms_os::file::{PrivateFileError, read_secret};
 use rustls::{
     RootCertStore, ServerConfig,
+    client::{WebPkiServerVerifier, danger::ServerCertVerifier},
     crypto::aws_lc_rs::sign::any_supported_type,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::{VerifierBuilderError, WebPkiClientVerifier},
@@ -69,6 +73,7 @@ pub struct TlsIdentity {
     key: KeyPin,
     certificate: CertificateDer<'static>,
     server: Arc<ServerConfig>,
+    server_chains: Arc<WebPkiServerVerifier>,
 }
 
 impl fmt::Debug for TlsIdentity {
@@ -84,6 +89,11 @@ pub fn certificate_from_pem(text: &[u8]) -> Option<Vec<u8>> {
         .map(|certificate| certificate.to_vec())
 }
 
+/// Returns the pin of the key in the first certificate of a PEM text.
+pub fn key_from_pem(text: &[u8]) -> Option<KeyPin> {
+    key_pin(&CertificateDer::from_pem_slice(text).ok()?).ok()
+}
+
 impl TlsIdentity {
     /// From PEM texts, checked here so that a bad file is named at the start and not at the first
     /// connection.
@@ -95,11 +105,16 @@ impl TlsIdentity {
         let private = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|_| TlsError::Pem("private key"))?;
         install_provider();
+        let mut roots = RootCertStore::empty();
+        let authorities = CertificateDer::pem_slice_iter(authority.as_bytes());
+        roots.add_parsable_certificates(authorities.flatten());
+        let roots = Arc::new(roots);
         Ok(Self {
             peer: TlsPeer::from_certificate(&own)?,
             signing_key: any_supported_type(&private).map_err(|_| TlsError::Pem("private key"))?,
             key: key_pin(&own)?,
-            server: Arc::new(server_config(authority, certificate, private)?),
+            server: Arc::new(server_config(roots.clone(), certificate, private)?),
+            server_chains: WebPkiServerVerifier::builder(roots).build()?,
             certificate: own,
             authority_pem: authority.to_owned(),
             certificate_pem: certificate.to_owned(),
@@ -155,17 +170,26 @@ impl TlsIdentity {
     pub fn server(&self) -> Arc<ServerConfig> {
         self.server.clone()
     }
+
+    /// Returns the verifier for outgoing connections. `accepts` sees only valid certificates.
+    pub fn verifier(
+        &self,
+        accepts: impl Fn(ServerKey) -> bool + Send + Sync + 'static,
+    ) -> Arc<dyn ServerCertVerifier> {
+        Arc::new(KeyVerifier {
+            chain: self.server_chains.clone(),
+            accepts: Box::new(accepts),
+        })
+    }
 }
 
 /// Only callers with a certificate of the authority get in.
 fn server_config(
-    authority: &str,
+    roots: Arc<RootCertStore>,
     certificate: &str,
     key: PrivateKeyDer<'static>,
 ) -> Result<ServerConfig, TlsError> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(authority.as_bytes()).flatten());
-    let callers = WebPkiClientVerifier::builder(Arc::new(roots)).build()?;
+    let callers = WebPkiClientVerifier::builder(roots).build()?;
     let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).flatten();
     let mut config = ServerConfig::builder()
         .with_client_cert_verifier(callers)

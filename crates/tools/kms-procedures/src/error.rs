@@ -1,7 +1,14 @@
 //! Why a procedure has stopped.
 
-use kms_admin::{AdminError, OperatorError};
+mod key;
+mod kit;
+
+use kms_admin::{AdminError, ConfirmError, OperatorError};
+use kms_os::{error::FileError, file::PrivateFileError};
 use kms_types::{KeyId, NodeId, Region};
+use std::path::PathBuf;
+
+pub use self::{key::KeyError, kit::KitError};
 
 /// Why a procedure has not begun, or could not go on.
 #[derive(Debug, thiserror::Error)]
@@ -10,7 +17,59 @@ pub enum ProcedureError {
     #[error(transparent)]
     Operator(#[from] OperatorError),
     #[error(transparent)]
-    Kit(Box<dyn std::error::Error + Send + Sync>),
+    Kit(#[from] KitError),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Secret(#[from] PrivateFileError),
+    #[error(transparent)]
+    Pki(#[from] kms_pki::authority::PkiError),
+    #[error(transparent)]
+    RootKey(#[from] kms_rootkey::RootKeyError),
+    #[error(transparent)]
+    HomeSecrets(Box<dyn std::error::Error + Send + Sync>),
+    #[error("`{}` already exists and is never overwritten: choose another --output", .0.display())]
+    OutputExists(PathBuf),
+    #[error(
+        "`{}` is not an operator certificate; to revoke a node's access, use `meridian node \
+         remove`",
+        .0.display()
+    )]
+    NotOperatorCertificate(PathBuf),
+    #[error(
+        "this is your own certificate: revoke it with that of another operator (`meridian cert \
+         operator`)"
+    )]
+    OwnCertificate,
+    #[error("`{0}` is missing from `nodes.json` in the operator directory; add its addresses")]
+    UnlistedRegion(String),
+    #[error("no exposed secret is named `{}`; `meridian secrets` lists them", .0.escape_debug())]
+    UnknownSecret(String),
+    #[error(
+        "the theft is not recorded, because no Region that responds knows `{region}`. If all are \
+         lost, report it after the recovery"
+    )]
+    TheftNotRecorded {
+        region: Region,
+        source: OperatorError,
+    },
+    #[error(
+        "the identity home does not respond: start it, promote another Region, or run `meridian \
+         recover`"
+    )]
+    HomeSilent,
+    #[error(
+        "{region} is the identity home, so its restore would undo the IAM changes since its \
+         backup. Run `meridian key promote {key} --in {successor}` with --kit first, or pass \
+         --accept-iam-loss"
+    )]
+    RenewsHome {
+        region: Region,
+        key: KeyId,
+        successor: String,
+    },
     #[error("this drill has `aws-rules`, and AWS cannot promote a replica; use it as it is")]
     PromotionUnderAwsRules,
     #[error("cannot promote {region}, the default Region; choose another with --in")]
@@ -42,6 +101,34 @@ pub enum ProcedureError {
          `meridian region recovery-key` first"
     )]
     NeedsKit(Region),
+    #[error(
+        "node {node} has the API address {} in its own [[member]] entry: pass that, or correct the \
+         entry. If the node is a member by now, remove it first",
+        configured.escape_debug()
+    )]
+    OtherApiAddress { node: NodeId, configured: String },
+    #[error(
+        "only `{0}` has the identity key, so IAM could never change again. Recover it if it is lost. \
+         Then run `meridian region readmit` for another Region, and promote that"
+    )]
+    LastIdentityHolder(Region),
+    #[error(
+        "node {0} does not respond: start it with an empty data directory, and repeat the command"
+    )]
+    SilentReplacement(NodeId),
+    #[error(
+        "{lines}\nThese are not the pinned members of `{region}`, and no majority of those reports \
+         the change. If you have recovered or restored the Region, pass --kit. Otherwise another \
+         machine may have taken an address"
+    )]
+    OtherKeys { region: Region, lines: String },
+    #[error("the keys cannot be stored: pass --operator with a directory that you can write")]
+    NoPinFile,
+    #[error(
+        "node {0} lacks the Region's present signing key: give it a member's `signing.key` and \
+         `root.key`, and repeat the command"
+    )]
+    OtherSigningKey(NodeId),
     #[error("node {0} is not a member: add it first")]
     NotMember(NodeId),
     #[error(
@@ -54,7 +141,10 @@ pub enum ProcedureError {
          and repeat the command"
     )]
     WouldLoseQuorum { node: NodeId, silent: Vec<NodeId> },
-    #[error("node {node} is not a voter now: fix the cause, and repeat this command")]
+    #[error(
+        "node {node} is not a voter now: fix the cause and repeat this command, or run `meridian \
+         node add {node} --promote` with its addresses"
+    )]
     NotReplaced {
         node: NodeId,
         source: Box<ProcedureError>,
@@ -63,6 +153,12 @@ pub enum ProcedureError {
 
 impl From<AdminError> for ProcedureError {
     fn from(error: AdminError) -> Self {
+        Self::Operator(error.into())
+    }
+}
+
+impl From<ConfirmError> for ProcedureError {
+    fn from(error: ConfirmError) -> Self {
         Self::Operator(error.into())
     }
 }

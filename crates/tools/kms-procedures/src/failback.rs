@@ -6,6 +6,7 @@ use kms_admin::{
     AdminClient,
     access::Access,
     admin_messages::{self as messages, region_promote_request::What},
+    pins::PinnedClient,
 };
 use kms_state::Level;
 use kms_types::Region;
@@ -14,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     ProcedureError, Remainder,
-    home_secrets::HomeSecrets,
+    home_secrets::{HomeSecrets, await_home},
     registers::{self, awaits_repeats, identity_position},
     serving,
 };
@@ -64,26 +65,31 @@ impl Failback<'_> {
         let mut report = FailbackReport::default();
         let plan = self.move_keys(&mut report).await?;
         let mut leader = self.access.leader(Some(self.to)).await?;
-        let status = leader.status(Default::default()).await?;
+        let mut status = leader.status(Default::default()).await?;
         let home_key = registers::identity_key(&status).map(|key| key.to_string());
         report.add_skipped(&plan, home_key.as_ref(), self.to);
         // A Region that has not heard of a promotion still takes itself for the home.
         let is_returned = home_key
             .as_ref()
             .is_some_and(|it| report.returned.contains_key(it));
+        if is_returned {
+            report.remainders.extend(await_home(&mut leader).await?);
+            status = leader.status(Default::default()).await?;
+        }
         let may_be_home =
             !plan.lacks_level && home_key.is_some_and(|it| !report.skipped.contains_key(&it));
         let is_known = is_returned || may_be_home && report.unchecked.is_empty();
         report.identity_home = Some(status.identity_home).filter(|it| is_known && !it.is_empty());
         // Also when the home has moved in an interrupted run.
         if is_returned || may_be_home {
-            let lacking = self
-                .secrets
-                .hand_over(self.access, &mut leader, &mut report.access_keys);
+            let lacking =
+                self.secrets
+                    .hand_over(self.access, self.to, &mut leader, &mut report.access_keys);
             let lacking = lacking.await;
             let lacking = lacking.unwrap_or_else(|error| Some(Remainder::step_failed(&error)));
             report.remainders.extend(lacking);
         }
+        // Again, because the secrets end an alarm.
         let status = leader.status(Default::default()).await?;
         report.alarms = status.alarms;
         if !status.identity_lost_changes.is_empty() && !self.accepts_iam_loss {
@@ -92,25 +98,7 @@ impl Failback<'_> {
                 count: status.identity_lost_changes.len(),
             });
         }
-        let why = match (plan.lacks_level, plan.has_record) {
-            (true, _) => Some(BELOW_LEVEL),
-            (false, false) => Some("no Region that was checked has recorded such a promotion"),
-            (false, true) => None,
-        };
-        let to = self.to.clone();
-        report
-            .remainders
-            .extend(why.map(|why| Remainder::NoRecord { to, why }));
-        if !report.skipped.is_empty() {
-            let skipped = Remainder::KeysSkipped(report.skipped.len());
-            report.remainders.push(skipped);
-        }
-        for (region, why) in &report.unchecked {
-            report.remainders.push(Remainder::Unchecked {
-                what: format!("{region} took keys"),
-                why: why.clone(),
-            });
-        }
+        report.add_remainders(&plan, self.to);
         Ok(report)
     }
 
@@ -143,7 +131,7 @@ impl Failback<'_> {
                 // The last step repeats this, and reports its result.
                 _ = self
                     .secrets
-                    .hand_over(self.access, &mut leader, &mut report.access_keys)
+                    .hand_over(self.access, self.to, &mut leader, &mut report.access_keys)
                     .await;
             }
             if is_finished || is_late {
@@ -195,6 +183,9 @@ impl Failback<'_> {
         let mut plan = FailbackPlan::new(self.to, &known, &holders);
         plan.lacks_level = lacks_level;
         let status = leader.status(Default::default()).await?;
+        if !matches!(self.secrets, HomeSecrets::None) {
+            PinnedClient::new(self.access, self.to, &leader).await?;
+        }
         let home = HomeReadiness {
             key: registers::identity_key(&status).map(|key| key.to_string()),
             can_get_secrets: self.secrets.is_sufficient(self.access, &mut leader).await?,
@@ -221,6 +212,27 @@ impl FailbackReport {
         }
         if !reply.access_keys.is_empty() {
             self.access_keys = reply.access_keys;
+        }
+    }
+
+    fn add_remainders(&mut self, plan: &FailbackPlan, to: &Region) {
+        let why = match (plan.lacks_level, plan.has_record) {
+            (true, _) => Some(BELOW_LEVEL),
+            (false, false) => Some("no Region that was checked has recorded such a promotion"),
+            (false, true) => None,
+        };
+        let to = to.clone();
+        self.remainders
+            .extend(why.map(|why| Remainder::NoRecord { to, why }));
+        if !self.skipped.is_empty() {
+            let skipped = Remainder::KeysSkipped(self.skipped.len());
+            self.remainders.push(skipped);
+        }
+        for (region, why) in &self.unchecked {
+            self.remainders.push(Remainder::Unchecked {
+                what: format!("{region} took keys"),
+                why: why.clone(),
+            });
         }
     }
 

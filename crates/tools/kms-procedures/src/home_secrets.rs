@@ -6,11 +6,18 @@ use kms_admin::{
     access::Access,
     admin_messages::{NodeStatus, RegionPromoteRequest},
     deployment::DeploymentView,
+    pins::PinnedClient,
 };
 use kms_crypto::{RecoveryKey, RecoveryPublic};
+use kms_types::Region;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 use zeroize::Zeroizing;
 
 use crate::{ProcedureError, Remainder, failback};
+
+const HOME_WAIT: Duration = Duration::from_secs(5);
+const HOME_PAUSE: Duration = Duration::from_millis(50);
 
 /// An opened recovery kit. Its keys stay on the operator's machine.
 pub trait OpenedKit {
@@ -20,7 +27,7 @@ pub trait OpenedKit {
     /// Sends the home the secrets that it lacks, and returns the home's summary.
     fn restore_secrets(
         &self,
-        home: AdminClient,
+        home: PinnedClient,
     ) -> LocalBoxFuture<'_, Result<Option<String>, ProcedureError>>;
 }
 
@@ -56,11 +63,12 @@ impl HomeSecrets {
         recipients.iter().any(|it| it.id().to_string() == id)
     }
 
-    /// Does nothing unless `node` leads the identity home. Updates `summary`, and returns what the
-    /// home still lacks.
+    /// Does nothing unless `node`, which leads `region`, is the identity home. Updates `summary`,
+    /// and returns what the home still lacks.
     pub(crate) async fn hand_over(
         &self,
         access: &Access,
+        region: &Region,
         node: &mut AdminClient,
         summary: &mut String,
     ) -> Result<Option<Remainder>, ProcedureError> {
@@ -77,15 +85,35 @@ impl HomeSecrets {
                     recovery_key: seed.to_vec(),
                     ..failback::request(&status.region, &[])
                 };
-                Some(node.region_promote(request).await?.access_keys)
+                let mut home = PinnedClient::new(access, region, node).await?;
+                Some(home.region_promote(request).await?.access_keys)
             }
-            Self::Kit(kit) => kit.restore_secrets(node.clone()).await?,
+            Self::Kit(kit) => {
+                let home = PinnedClient::new(access, region, node).await?;
+                kit.restore_secrets(home).await?
+            }
         };
         if let Some(restored) = restored {
             *summary = restored;
         }
         let status = node.status(Default::default()).await?;
         Ok(lacking(status, has_source))
+    }
+}
+
+/// Waits until a Region that should be the identity home knows that, as it must to change IAM.
+pub(crate) async fn await_home(
+    node: &mut AdminClient,
+) -> Result<Option<Remainder>, ProcedureError> {
+    let deadline = Instant::now() + HOME_WAIT;
+    loop {
+        let status = node.status(Default::default()).await?;
+        if status.identity_home == status.region {
+            return Ok(None);
+        } else if Instant::now() >= deadline {
+            return Ok(Some(Remainder::NotHome(status.region)));
+        }
+        sleep(HOME_PAUSE).await;
     }
 }
 

@@ -4,14 +4,27 @@
 //! returns a report. An error means that the procedure could not go on. Whatever it has left undone
 //! is a [`Remainder`] in its report.
 
+pub mod certificates;
 mod error;
+pub mod eviction;
 pub mod failback;
+pub mod files;
 pub mod home_secrets;
+pub mod kit;
 pub mod membership;
+pub mod pins;
 pub mod promotion;
+pub mod recovery_key;
+pub mod regions;
 pub mod registers;
+pub mod rekey;
 mod remainder;
+pub mod root_key;
 pub mod serving;
+pub mod thefts;
 
-pub use error::ProcedureError;
-pub use remainder::Remainder;
+pub use error::{KeyError, KitError, ProcedureError};
+pub use remainder::{ChangeReport, Remainder};
+
+/// Receives what the operator must learn at once, because a later step may fail.
+pub type Notify = fn(&str);

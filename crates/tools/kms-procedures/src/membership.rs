@@ -1,7 +1,10 @@
 //! Adds, promotes, removes and replaces the nodes of one Region.
 
+mod goal;
+mod journal;
 mod quorum;
 
+use futures::future::join_all;
 use kms_admin::{
     AdminClient,
     access::Access,
@@ -11,14 +14,22 @@ use kms_admin::{
     readmission,
 };
 use kms_os::error::explain;
+use kms_pki::TlsPeer;
 use kms_types::{NodeId, Region};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-use crate::{ProcedureError, Remainder};
+use self::{goal::NodeGoal, journal::RemovalJournal};
+use crate::{ChangeReport, ProcedureError, Remainder};
 
 /// A leader hears each running member within this time, also in an idle Region.
 const HEARD_WAIT: Duration = Duration::from_secs(3);
+/// An election follows the removal of a leader.
+const SERVE_WAIT: Duration = Duration::from_secs(15);
+/// A node that has just been started listens well within this time.
+const START_WAIT: Duration = Duration::from_secs(10);
+/// A node that can unlock itself has done so within this time.
+const UNLOCK_WAIT: Duration = Duration::from_secs(3);
 const HEARD_PAUSE: Duration = Duration::from_millis(50);
 
 /// A change of one Region's nodes.
@@ -26,16 +37,9 @@ pub struct Membership<'a> {
     access: &'a Access,
     region: Option<&'a Region>,
     began: Instant,
-    report: MembershipReport,
-}
-
-/// What a change has done.
-#[derive(Debug, Default)]
-pub struct MembershipReport {
-    /// The leader's summary of each step.
-    pub steps: Vec<String>,
-    /// What is left to do.
-    pub remainders: Vec<Remainder>,
+    /// Whether the operator has confirmed that the Region may stop serving.
+    accepts_outage: bool,
+    report: ChangeReport,
 }
 
 impl<'a> Membership<'a> {
@@ -45,7 +49,8 @@ impl<'a> Membership<'a> {
             access,
             region,
             began: Instant::now(),
-            report: MembershipReport::default(),
+            accepts_outage: false,
+            report: ChangeReport::default(),
         }
     }
 
@@ -55,26 +60,35 @@ impl<'a> Membership<'a> {
         mut self,
         node: messages::AddNodeRequest,
         as_voter: bool,
-    ) -> Result<MembershipReport, ProcedureError> {
+    ) -> Result<ChangeReport, ProcedureError> {
         let before = self.status().await?;
         let id = node.node;
-        self.add_learner(node).await?;
+        // A member's addresses cannot be corrected, but the node may only start during the call.
+        self.check_newcomer(&node, &before).await?;
+        self.add_learner(node.clone()).await?;
+        self.check_newcomer(&node, &before).await?;
         let promoted = match as_voter {
             true => self.make_voter(id).await,
             false => Ok(()),
         };
         // Also after a refusal: the node is a member either way.
-        self.announce(before).await;
-        promoted.map(|()| self.report)
+        self.announce(&before).await;
+        promoted?;
+        let goal = if as_voter {
+            NodeGoal::Voter
+        } else {
+            NodeGoal::Member
+        };
+        Ok(self.verify(&before, id, goal).await)
     }
 
     /// Makes a learner a voter. For a voter, it finishes an interrupted [`Self::add`].
-    pub async fn promote(mut self, node: NodeId) -> Result<MembershipReport, ProcedureError> {
+    pub async fn promote(mut self, node: NodeId) -> Result<ChangeReport, ProcedureError> {
         let before = self.status().await?;
         self.make_voter(node).await?;
         self.readmit(node).await;
-        self.announce(before).await;
-        Ok(self.report)
+        self.announce(&before).await;
+        Ok(self.verify(&before, node, NodeGoal::Voter).await)
     }
 
     /// Removes a voter or a learner. The leader asks for a confirmation if that costs the quorum.
@@ -82,15 +96,30 @@ impl<'a> Membership<'a> {
         mut self,
         node: NodeId,
         confirm: &ConfirmArgs,
-    ) -> Result<MembershipReport, ProcedureError> {
-        let before = self.status().await?;
+    ) -> Result<ChangeReport, ProcedureError> {
+        let mut before = self.status().await?;
+        let journal = RemovalJournal::new(self.access, &before, node);
         let was_member = before.members.iter().any(|member| member.node == node);
-        let removed = self.remove_member(node, confirm).await;
+        let removed = match journal.member(&before) {
+            Some(former) if !was_member => {
+                before.members.push(former);
+                self.report.steps.push(format!("node {node} is removed"));
+                Ok(())
+            }
+            _ => self.remove_member(node, confirm).await,
+        };
         // An interrupted run may have removed it, and told nobody.
         if removed.is_ok() || !was_member {
-            self.announce(before).await;
+            self.announce(&before).await;
         }
-        removed.map(|()| self.report)
+        removed?;
+        let report = self.verify(&before, node, NodeGoal::Gone).await;
+        // A repetition can only announce it: the removed node's audit log is out of reach.
+        let is_unannounced = |it: &Remainder| matches!(it, Remainder::NotAnnounced(_));
+        if !report.remainders.iter().any(is_unannounced) {
+            journal.finish();
+        }
+        Ok(report)
     }
 
     /// Replaces a node at its address, so that the others forget what they know of its lost disk.
@@ -98,14 +127,14 @@ impl<'a> Membership<'a> {
         mut self,
         node: NodeId,
         confirm: &ConfirmArgs,
-    ) -> Result<MembershipReport, ProcedureError> {
-        let mut members = self.status().await?.members.into_iter();
-        // An interrupted run may have removed it.
-        let member = members.find(|member| member.node == node);
-        if member.is_some() {
+    ) -> Result<ChangeReport, ProcedureError> {
+        let before = self.status().await?;
+        let journal = RemovalJournal::new(self.access, &before, node);
+        let messages::Member { cluster, api, .. } = journal.member(&before).unwrap_or_default();
+        if before.members.iter().any(|member| member.node == node) {
+            self.await_replacement(&before, node).await?;
             self.remove_member(node, confirm).await?;
         }
-        let messages::Member { cluster, api, .. } = member.unwrap_or_default();
         let added = async {
             self.add_learner(messages::AddNodeRequest { node, cluster, api })
                 .await?;
@@ -113,7 +142,79 @@ impl<'a> Membership<'a> {
         };
         let added = added.await.map_err(Box::new);
         added.map_err(|source| ProcedureError::NotReplaced { node, source })?;
-        Ok(self.report)
+        let report = self.verify(&before, node, NodeGoal::Voter).await;
+        journal.finish();
+        Ok(report)
+    }
+
+    /// Silence counts only if this machine reaches the other members at their cluster addresses.
+    async fn await_replacement(
+        &self,
+        leader: &messages::NodeStatus,
+        node: NodeId,
+    ) -> Result<(), ProcedureError> {
+        loop {
+            let operator = self.access.operator();
+            let asked = leader
+                .members
+                .iter()
+                .map(|it| operator.whole_status(&it.cluster));
+            let found = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+            if let Some(own) = found.iter().find(|it| it.node == node) {
+                return goal::check_signing_key(leader, own);
+            } else if found.is_empty() {
+                return Ok(());
+            } else if self.began.elapsed() >= START_WAIT {
+                return Err(ProcedureError::SilentReplacement(node));
+            }
+            sleep(HEARD_PAUSE).await;
+        }
+    }
+
+    async fn check_newcomer(
+        &self,
+        node: &messages::AddNodeRequest,
+        leader: &messages::NodeStatus,
+    ) -> Result<(), ProcedureError> {
+        match self.access.operator().whole_status(&node.cluster).await {
+            Ok(own) => {
+                goal::check_api_address(node, &own).and(goal::check_signing_key(leader, &own))
+            }
+            // Only the leader has to reach it.
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Asks the members themselves, because the operator's only address may have been removed.
+    async fn verify(
+        mut self,
+        before: &messages::NodeStatus,
+        node: NodeId,
+        goal: NodeGoal,
+    ) -> ChangeReport {
+        let must_serve = before.ready == Some(true) && !self.accepts_outage;
+        let began = Instant::now();
+        let mut members = before.members.clone();
+        loop {
+            members.retain(|it| goal != NodeGoal::Gone || it.node != node);
+            let operator = self.access.operator();
+            let asked = members.iter().map(|it| operator.whole_status(&it.cluster));
+            let statuses = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+            let remainder = goal.judge(node, must_serve, &statuses);
+            let wait = match remainder {
+                None => Duration::ZERO,
+                Some(Remainder::StillSealed { .. }) => UNLOCK_WAIT,
+                Some(_) => SERVE_WAIT,
+            };
+            if began.elapsed() >= wait {
+                self.report.remainders.extend(remainder);
+                return self.report;
+            }
+            if let Some(newest) = goal::newest(&statuses) {
+                members.clone_from(&newest.members);
+            }
+            sleep(HEARD_PAUSE).await;
+        }
     }
 
     async fn status(&self) -> Result<messages::NodeStatus, ProcedureError> {
@@ -166,10 +267,24 @@ impl<'a> Membership<'a> {
             };
             let command = Command::RemoveNode(request.clone());
             request.confirmation = confirm.of_command(leader, command).await?;
-            Ok(leader.remove_node(request).await?)
+            let is_confirmed = !request.confirmation.is_empty();
+            let reply = leader.remove_node(request).await?;
+            // The others may be too few to outvote it.
+            if let TlsPeer::Node { region, .. } = &leader.server().peer {
+                let pins = self.access.operator().pins();
+                pins.update(|pins| pins.remove(region, node));
+            }
+            Ok((reply, is_confirmed))
         };
-        let reply = self.access.command(self.region, remove).await?;
+        let (reply, is_confirmed) = self.access.command(self.region, remove).await?;
+        self.accepts_outage = is_confirmed;
         self.report.steps.push(reply.summary);
+        if reply.lacks_audit_copy {
+            self.report.remainders.push(Remainder::Unchecked {
+                what: format!("the newest audit records of node {node} have a copy"),
+                why: "no other member confirmed one. Keep its `audit` directory".into(),
+            });
+        }
         Ok(())
     }
 
@@ -182,10 +297,10 @@ impl<'a> Membership<'a> {
         }
     }
 
-    async fn announce(&mut self, before: messages::NodeStatus) {
+    async fn announce(&mut self, before: &messages::NodeStatus) {
         // A local cluster gives its nodes their addresses itself.
         if self.access.local().is_none()
-            && let Err(error) = announce_nodes(self.access, before).await
+            && let Err(error) = announce_nodes(self.access, before.clone()).await
         {
             let remainder = Remainder::NotAnnounced(explain(&error));
             self.report.remainders.push(remainder);

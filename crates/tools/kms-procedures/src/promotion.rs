@@ -1,6 +1,8 @@
 //! Gives the keys of a lost Region, or one key, another primary (rules 7, 9 and 19).
 
+mod goal;
 mod iam_changes;
+mod report;
 mod stale_primary;
 
 use kms_admin::{
@@ -20,11 +22,20 @@ use std::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::{ProcedureError, Remainder, home_secrets::HomeSecrets, registers, serving};
+use self::goal::HomeStep;
+pub use self::report::PromotionReport;
+use crate::{
+    ProcedureError, Remainder,
+    home_secrets::{HomeSecrets, await_home},
+    pins::parse_region,
+    registers, serving,
+};
 
 /// Set for the commands of a drill under AWS's rules. It names the file that reports an attempt.
 pub const NO_PROMOTION_VARIABLE: &str = "MERIDIAN_DRILL_NO_PROMOTION";
 
+/// A Region that has sent no message for so long is silent.
+pub(crate) const HEARD_MS: u64 = 3_000;
 const CATCH_UP_WAIT: Duration = Duration::from_secs(10);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(200);
 
@@ -59,25 +70,6 @@ pub struct Promotion<'a> {
 pub struct PreparedPromotion {
     request: messages::RegionPromoteRequest,
     report: PromotionReport,
-}
-
-/// What a promotion has done.
-#[derive(Debug, Default)]
-pub struct PromotionReport {
-    /// The results in the candidate.
-    pub keys: Vec<PromotedKey>,
-    /// The results in the Regions that took the keys of which the candidate has no replica.
-    pub promoted_elsewhere: BTreeMap<Region, Vec<PromotedKey>>,
-    /// The number of keys that still have the lost primary, by each Region that could take them.
-    pub keys_elsewhere: BTreeMap<String, u64>,
-    /// The id of the identity key.
-    pub identity_key: Option<KeyId>,
-    /// What the identity home says of its access keys.
-    pub access_keys: String,
-    /// The data Regions, other than a lost one, that had no say in a new home's IAM records.
-    pub silent: Vec<String>,
-    /// What is left to do.
-    pub remainders: Vec<Remainder>,
 }
 
 /// Fails in a command of a drill with AWS's rules, and tells that drill of the attempt.
@@ -134,7 +126,7 @@ impl Promotion<'_> {
         };
         let what = match &self.scope {
             PromotionScope::Lost(lost) => {
-                check_is_known(&mut candidate, lost).await?;
+                registers::check_is_known(&DeploymentView::of(&mut candidate).await?, lost)?;
                 What::LostRegion(lost.to_string())
             }
             PromotionScope::Key(key) => {
@@ -167,6 +159,7 @@ impl Promotion<'_> {
             request,
             mut report,
         } = prepared;
+        let began = Instant::now();
         report.keys = self.send(&mut candidate, &request, &mut report).await?;
 
         // Keys have moved, so from here on a failure belongs in the report.
@@ -184,7 +177,7 @@ impl Promotion<'_> {
                 .extend(failure.map(|error| Remainder::step_failed(&error)));
         }
         report.remainders.extend(report.keys_left());
-        let failure = self.finish_home(&mut home, &mut report).await.err();
+        let failure = self.verify(home, began, &mut report).await.err();
         report
             .remainders
             .extend(failure.map(|error| Remainder::step_failed(&error)));
@@ -274,100 +267,114 @@ impl Promotion<'_> {
         Ok(())
     }
 
-    /// Checks that IAM can change, if the promotion concerns the identity key.
-    async fn finish_home(
+    /// Checks that every key has a live primary, and that IAM can change. `leader` has taken the
+    /// identity key, if any Region has.
+    async fn verify(
         &self,
-        home: &mut AdminClient,
+        mut leader: AdminClient,
+        began: Instant,
         report: &mut PromotionReport,
     ) -> Result<(), ProcedureError> {
-        match (
-            report.home_result().map(|it| it.promoted),
-            self.scope.lost(),
-        ) {
-            // The result of a refused key says what to do.
-            (Some(false), _) | (None, None) => return Ok(()),
-            (Some(true), lost) => {
-                let status = home.status(Default::default()).await?;
-                report.silent = iam_changes::silent_regions(&status, lost);
-            }
-            (None, Some(lost)) => {
-                let register = match report.identity_key {
-                    Some(key) => registers::get(home, key).await?,
-                    None => None,
-                };
-                let primary = register.map(|it| it.primary).unwrap_or_default();
-                if primary == lost.as_str() {
-                    let has_holder = !report.keys_elsewhere.is_empty();
-                    let stranded = Remainder::HomeStranded(lost.clone());
-                    report.remainders.extend((!has_holder).then_some(stranded));
-                    return Ok(());
-                }
-                // An earlier run may have moved the home to a third Region.
-                let status = home.status(Default::default()).await?;
-                if let Some(peer) = status.peer_regions.iter().find(|it| it.region == primary) {
-                    let mut regions = serving::regions(&self.access.clone().without(lost)).await?;
-                    regions.retain(|region, _| region.as_str() == primary);
-                    let Some(leader) = regions.into_values().flat_map(|it| it.nodes).next() else {
-                        let is_given = !matches!(self.secrets, HomeSecrets::None);
-                        let unchecked = Remainder::Unchecked {
-                            what: format!("the identity home, {primary}, takes IAM changes"),
-                            why: "it does not respond to this command".into(),
-                        };
-                        // With --admin, the command reaches no other Region.
-                        let applies = is_given || !iam_changes::is_heard(peer);
-                        report.remainders.extend(applies.then_some(unchecked));
-                        return Ok(());
-                    };
-                    *home = leader;
-                }
-            }
+        let lost = self.scope.lost();
+        let moved = report.home_result().map(|it| it.promoted);
+        if lost.is_none() && moved != Some(true) {
+            return Ok(());
         }
+        let status = leader.status(Default::default()).await?;
+        let register = match report.identity_key {
+            Some(key) => registers::get(&leader, key).await?,
+            None => None,
+        };
+        let step = HomeStep::new(&status, lost, moved, register.as_ref());
+        let mut silent = goal::unheard_regions(&status, lost, began.elapsed());
+        let mut reached = BTreeMap::new();
+        if !silent.is_empty() || matches!(step, HomeStep::HandOverIn(_)) {
+            reached = self.reachable_leaders().await?;
+            silent.retain(|region| !reached.contains_key(region));
+        }
+        drop_heard(&mut leader, &mut silent, began).await?;
+        let led = match lost.is_some() && !silent.is_empty() {
+            true => registers::filter(&leader, |it| silent.contains(&it.primary)).await?,
+            false => Vec::new(),
+        };
+        let is_home_checked = self.accepts_iam_loss || self.is_unsafe || moved != Some(true);
+        let remainders = goal::judge_silence(&silent, &led, is_home_checked);
+        report.remainders.extend(remainders);
+        let elsewhere = match &step {
+            HomeStep::HandOverIn(region) => Some(region.escape_debug().to_string()),
+            _ => None,
+        };
+        let home_name = match &step {
+            HomeStep::HandOverIn(region) => region.clone(),
+            _ => status.region.clone(),
+        };
+        let home = match step {
+            HomeStep::HandOverHere => Some(leader),
+            HomeStep::HandOverIn(region) if silent.contains(&region) => None,
+            // With --admin, the command reaches no other Region.
+            HomeStep::HandOverIn(region) => reached.remove(&region).or_else(|| {
+                let is_given = !matches!(self.secrets, HomeSecrets::None);
+                report
+                    .remainders
+                    .extend(is_given.then(|| Remainder::Unchecked {
+                        what: format!("the identity home, {region}, takes IAM changes"),
+                        why: "it does not respond to this command".into(),
+                    }));
+                None
+            }),
+            HomeStep::Stranded(_) if !report.keys_elsewhere.is_empty() => None,
+            HomeStep::Stranded(region) => {
+                report.remainders.push(Remainder::HomeStranded(region));
+                None
+            }
+            HomeStep::Unknown => {
+                report.remainders.push(Remainder::Unchecked {
+                    what: "IAM can change".into(),
+                    why: format!("{} knows no identity home yet", status.region),
+                });
+                None
+            }
+            HomeStep::Refused => None,
+        };
         // Last, because a promotion must not wait for the right kit to be found.
-        let lacking = self
-            .secrets
-            .hand_over(self.access, home, &mut report.access_keys);
-        let lacking = lacking.await?;
-        report.remainders.extend(lacking);
+        if let Some(mut home) = home {
+            report.remainders.extend(await_home(&mut home).await?);
+            let summary = &mut report.access_keys;
+            let lacking = self
+                .secrets
+                .hand_over(self.access, &parse_region(&home_name)?, &mut home, summary)
+                .await?;
+            report.remainders.extend(lacking);
+        }
+        if let Some(home) = elsewhere {
+            report.access_keys = format!("The identity home is {home}: send IAM changes there.");
+        }
         Ok(())
     }
-}
 
-impl PromotionReport {
-    fn results(&self) -> impl Iterator<Item = &PromotedKey> {
-        let elsewhere = self.promoted_elsewhere.values().flatten();
-        self.keys.iter().chain(elsewhere)
-    }
-
-    fn home_result(&self) -> Option<&PromotedKey> {
-        let key = self.identity_key?.to_string();
-        self.results().find(|result| result.key == key)
-    }
-
-    fn keys_left(&self) -> Vec<Remainder> {
-        // Each key is promoted by itself (rule 7), so some may have moved although others have not.
-        let refused = self.results().filter(|key| !key.promoted).count();
-        let keys = self.results().count();
-        let refused = (refused > 0).then_some(Remainder::KeysRefused { refused, keys });
-        let elsewhere = self.keys_elsewhere.iter();
-        let elsewhere = elsewhere.map(|(region, count)| Remainder::KeysElsewhere {
-            region: region.clone(),
-            count: *count,
+    async fn reachable_leaders(&self) -> Result<BTreeMap<String, AdminClient>, ProcedureError> {
+        let lost = self.scope.lost().into_iter();
+        let regions = serving::regions(&lost.fold(self.access.clone(), Access::without)).await?;
+        let leaders = regions.into_iter().filter_map(|(region, serving)| {
+            Some((region.to_string(), serving.nodes.into_iter().next()?))
         });
-        refused.into_iter().chain(elsewhere).collect()
+        Ok(leaders.collect())
     }
 }
 
-/// A misspelled Region has no keys, so its promotion would succeed and do nothing.
-async fn check_is_known(node: &mut AdminClient, lost: &Region) -> Result<(), ProcedureError> {
-    let DeploymentView { directory, .. } = DeploymentView::of(node).await?;
-    let mut removed = directory.removed.values();
-    match directory.voters.contains_key(lost) || removed.any(|it| it.region == *lost) {
-        true => Ok(()),
-        false => Err(ProcedureError::UnknownRegion {
-            region: lost.clone(),
-            known: directory.voters.keys().map(Region::to_string).collect(),
-        }),
+/// A Region that only its peers reach shows within [`HEARD_MS`] that it runs.
+async fn drop_heard(
+    leader: &mut AdminClient,
+    silent: &mut Vec<String>,
+    began: Instant,
+) -> Result<(), ProcedureError> {
+    while !silent.is_empty() && began.elapsed() < Duration::from_millis(HEARD_MS) {
+        sleep(CATCH_UP_PAUSE).await;
+        let status = leader.status(Default::default()).await?;
+        let unheard = goal::unheard_regions(&status, None, began.elapsed());
+        silent.retain(|region| unheard.contains(region));
     }
+    Ok(())
 }
 
 /// Waits until a Region knows the promotions so far. It would otherwise take those keys as well.

@@ -3,9 +3,12 @@
 use kms_admin::{
     AdminClient, AdminError,
     admin_messages::{NodeStatus, RegionRegistersRequest, RegisterView},
+    deployment::DeploymentView,
 };
 use kms_state::Level;
-use kms_types::KeyId;
+use kms_types::{KeyId, Region};
+
+use crate::ProcedureError;
 
 /// Registers asked for at a time.
 const PAGE: u32 = 250;
@@ -67,4 +70,28 @@ pub(crate) async fn filter(
     let visit = |it: &RegisterView, _| found.extend(is_wanted(it).then(|| it.clone()));
     for_each(node.clone(), None, visit).await?;
     Ok(found)
+}
+
+/// Returns `false` for a key that is destroyed, or lost with its Regions.
+pub fn is_live(register: &RegisterView) -> bool {
+    !["destroyed", "given up"].contains(&register.phase.as_str())
+}
+
+/// Returns `true` if the Region holds the key, or is joining it.
+pub fn is_member(register: &RegisterView, region: &Region) -> bool {
+    let mut names = register.members.iter().flat_map(|it| it.split(' ').next());
+    names.any(|name| name == region.as_str())
+}
+
+/// A misspelled Region has no keys, so a job about all its keys would succeed and do nothing.
+pub(crate) fn check_is_known(view: &DeploymentView, region: &Region) -> Result<(), ProcedureError> {
+    let voters = &view.directory.voters;
+    let mut removed = view.directory.removed.values();
+    match voters.contains_key(region) || removed.any(|it| it.region == *region) {
+        true => Ok(()),
+        false => Err(ProcedureError::UnknownRegion {
+            region: region.clone(),
+            known: voters.keys().map(Region::to_string).collect(),
+        }),
+    }
 }

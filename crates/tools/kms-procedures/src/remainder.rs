@@ -3,6 +3,15 @@
 use kms_os::verdict::{CheckError, Checks};
 use kms_types::{NodeId, Region};
 
+/// What a procedure of a few steps has done.
+#[derive(Debug, Default)]
+pub struct ChangeReport {
+    /// A node's summary of each step.
+    pub steps: Vec<String>,
+    /// What is left to do.
+    pub remainders: Vec<Remainder>,
+}
+
 /// One way in which the goal of a procedure is not known to hold. Its text says what to do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
@@ -51,6 +60,48 @@ pub enum Remainder {
          link`"
     )]
     NotAnnounced(String),
+    #[error(
+        "{count} keys have their primary in {}, which does not respond: start it, or promote \
+         another Region for it too",
+        region.escape_debug()
+    )]
+    PrimarySilent { region: String, count: usize },
+    #[error(
+        "IAM cannot change, because {} does not take itself for the identity home. Restore the \
+         links between the running Regions, and repeat the command",
+        .0.escape_debug()
+    )]
+    NotHome(String),
+    #[error(
+        "{} has not learned of the change, so it cannot vote. Check its links to the other Regions, \
+         and repeat the command",
+        .0.escape_debug()
+    )]
+    VotersOutdated(String),
+    #[error(
+        "{count} keys still have their primary in {region}: run `meridian region promote --lost \
+         {region}`"
+    )]
+    PrimaryRemoved { region: String, count: usize },
+    #[error(
+        "{0} hears no other Region. Check that they reach these addresses, and have not isolated it"
+    )]
+    NotReached(Region),
+    #[error("{count} keys of this primary still have {region} as a member: repeat the command")]
+    NotEvicted { region: Region, count: usize },
+    #[error("another change has overtaken this one: node {0} does not have the requested role")]
+    RoleOvertaken(NodeId),
+    #[error("the members have changed, but none of them serves now: see `meridian region status`")]
+    NoNodeServes,
+    #[error("repeat this command later, so that {region} records it: {why}")]
+    NotRecorded { region: String, why: String },
+    #[error("node {node}: {why}")]
+    StillSealed { node: NodeId, why: String },
+    #[error(
+        "this rekey began before the theft was reported, so the thief may have its keys too: \
+         repeat the command. If no stolen node had them, acknowledge them instead"
+    )]
+    KeysPredateTheft,
     #[error("a later step has failed, so repeat the command: {0}")]
     StepFailed(String),
     #[error("could not check whether {what}: {why}")]
@@ -65,6 +116,13 @@ impl Remainder {
             _ => checks.fail_if(true, remainder.to_string()),
         };
         all.iter().fold(Checks::default(), add).conclude()
+    }
+
+    pub(crate) fn unchecked(what: &str, error: &dyn std::error::Error) -> Self {
+        Self::Unchecked {
+            what: what.to_owned(),
+            why: kms_os::error::explain(error),
+        }
     }
 
     pub(crate) fn step_failed(error: &dyn std::error::Error) -> Self {

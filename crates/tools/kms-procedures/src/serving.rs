@@ -1,7 +1,9 @@
 //! Connects to the serving nodes of every Region, for commands that ask all Regions.
 
 use futures::future::join_all;
-use kms_admin::{AdminClient, OperatorError, access::Access, health::Observations};
+use kms_admin::{
+    AdminClient, OperatorError, access::Access, admin_messages::NodeStatus, health::Observations,
+};
 use kms_state::Level;
 use kms_types::Region;
 use std::{collections::BTreeMap, time::Duration};
@@ -80,4 +82,13 @@ pub async fn observe_when_ready(access: &Access) -> Result<Observations, Operato
         }
         sleep(READY_PAUSE).await;
     }
+}
+
+/// Returns the status of a Region's leader.
+pub async fn leader_status(
+    access: &Access,
+    region: Option<&Region>,
+) -> Result<NodeStatus, OperatorError> {
+    let mut leader = access.leader(region).await?;
+    Ok(leader.status(Default::default()).await?)
 }

@@ -18,6 +18,7 @@ use kms_node::backup::{
     signature,
 };
 use kms_os::error::{cannot_create, explain};
+use kms_procedures::kit::Kit;
 use kms_region::OrderedAction;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -27,7 +28,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::{aws, error::RecoveryError, kit::Kit};
+use crate::{aws, error::RecoveryError};
 
 const PIECE_BYTES: usize = 1 << 20;
 /// A segment is at most a compressed audit file.

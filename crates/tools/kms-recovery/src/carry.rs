@@ -16,7 +16,10 @@ use std::{
     sync::Arc,
 };
 
-use crate::{candidate::Candidate, compare::Extra, error::RecoveryError, merge::Sources};
+use crate::{
+    candidate::Candidate, compare::Extra, error::RecoveryError, merge::Sources,
+    revocations::LostRevocations,
+};
 
 /// What a plan takes from other histories.
 #[derive(Debug, Default)]
@@ -32,6 +35,8 @@ pub(crate) struct CarryOver {
     withdrawn_secrets: BTreeSet<String>,
     thefts: Vec<DeploymentOrder>,
     exposures: BTreeMap<Region, Vec<(String, Notice)>>,
+    /// From the chosen history, whose promotion has undone them.
+    pub(crate) revocations: LostRevocations,
 }
 
 #[derive(Debug)]
@@ -88,6 +93,7 @@ impl CarryOver {
         !self.deleted_access_keys.is_empty()
             || !self.inactive_access_keys.is_empty()
             || !self.retired_secrets.is_empty()
+            || !self.revocations.is_empty()
     }
 
     pub(crate) fn has(&self, key: &KeyId, material: Option<MaterialId>) -> bool {

@@ -2,6 +2,7 @@
 
 use kms_node::NodeConfig;
 use kms_os::{error::io_error, file::private_dir};
+use kms_procedures::files;
 use kms_rootkey::FileProvider;
 use std::{
     fs::{self, File, TryLockError},
@@ -68,7 +69,7 @@ pub fn read(
 
 fn copy_tree(from: &Path, to: &Path) -> Result<(), RecoveryError> {
     private_dir(to)?;
-    for entry in directories::entries(from)? {
+    for entry in files::entries(from)? {
         let name = entry.file_name().unwrap_or_default();
         if entry.is_file() {
             fs::copy(&entry, to.join(name)).map_err(io_error("copy", &entry))?;

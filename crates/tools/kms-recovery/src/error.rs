@@ -1,5 +1,6 @@
 //! Why a command that uses the recovery kit has failed.
 
+use kms_os::table::indented_lines as lines;
 use kms_types::{NodeId, Region};
 use std::path::PathBuf;
 
@@ -20,16 +21,10 @@ pub enum RecoveryError {
     Archive(#[from] kms_node::backup::ArchiveError),
     #[error(transparent)]
     Restore(#[from] crate::recovered::RestoreError),
+    #[error(transparent)]
+    Procedure(#[from] kms_procedures::ProcedureError),
     #[error("{0}")]
     Description(String),
-    #[error("`{}` is not a recovery kit, or is damaged: use another copy", .0.display())]
-    NotAKit(PathBuf),
-    #[error(
-        "the recovery kit is sealed: pass --kit-passphrase-file, or --kit-share for each required share"
-    )]
-    KitSealed,
-    #[error("cannot open `{}`: the passphrase is wrong, shares are missing, or the file is damaged", .0.display())]
-    KitNotOpened(PathBuf),
     #[error("`{}` has no backup.key: pass the key that decrypts the backups with --backup-key", .0.display())]
     NoBackupKey(PathBuf),
     #[error(
@@ -37,33 +32,9 @@ pub enum RecoveryError {
          release, or a backup from before the raise"
     )]
     LevelTooHigh(kms_state::Level),
-    #[error("this recovery kit has been replaced: use the one that `meridian kit replace` wrote")]
-    KitReplaced,
-    #[error("`{}` shows that this authority has been replaced: use the kit that `meridian kit \
-        replace` wrote, which `meridian kit unpack` turns into a --ca-dir", .0.display())]
-    AuthorityReplaced(PathBuf),
-    #[error("`{}` does not list this authority: pass the current one as --ca-dir, or update that \
-        file first", .0.display())]
-    AuthorityUnlisted(PathBuf),
-    #[error("the old kit is sealed: seal the new one with --new-passphrase-file or --new-shares")]
-    SuccessorUnsealed,
-    #[error("`{0}` belongs to another deployment than the recovery kit")]
-    OtherDeployment(String),
-    #[error("the kit's public part is not known: run `meridian kit register`, or pass --public")]
-    NoPublicKit,
     #[error("no node responds to this kit. Unless the kit has been replaced, pass the cluster \
          address of a running node with --peer{}", lines(.0))]
     NoPeer(Vec<String>),
-    #[error("not every Region has confirmed; repeat the command when they can:{}", lines(.0))]
-    NotEverywhere(Vec<String>),
-    #[error(
-        "the old authority is still trusted. Copy the files in each of these directories to its \
-         node, as listed, and repeat the command. From then on, use the `operator` directory beside them:{}",
-        lines(.0)
-    )]
-    CertificatesNotInstalled(Vec<String>),
-    #[error("`{}` is in the way, and nothing is overwritten: choose another --output", .0.display())]
-    OutputExists(PathBuf),
     #[error("`{}` is in use by another process: stop that first", .0.display())]
     InUse(PathBuf),
     #[error(
@@ -218,7 +189,8 @@ pub enum RecoveryError {
     MemberExists(NodeId, String),
 }
 
-fn lines(items: &[String]) -> String {
-    let escaped = items.iter().map(|item| kms_os::table::escape_text(item));
-    escaped.map(|item| format!("\n  {item}")).collect()
+impl From<kms_procedures::KitError> for RecoveryError {
+    fn from(error: kms_procedures::KitError) -> Self {
+        Self::Procedure(error.into())
+    }
 }

@@ -424,9 +424,18 @@ impl Findings {
     }
 
     /// Names the IAM changes of a former home that its successor never received.
-    pub(crate) fn add_undone_identities(&mut self, own: &State, newest: &State) {
+    /// `repeated` is `newest` with the revocations that the recovery repeats.
+    pub(crate) fn add_undone_identities(&mut self, own: &State, newest: &State, repeated: &State) {
         let newest = newest.identity();
-        let lost = newest.describe_parts(own.identity_parts_missing_in(newest).keys());
+        let left = own.identity_parts_missing_in(repeated.identity());
+        let missing = own.identity_parts_missing_in(newest);
+        let (lost, carried): (Vec<_>, Vec<_>) =
+            missing.keys().partition(|it| left.contains_key(it));
+        for (record, parts) in newest.describe_parts(carried) {
+            let detail = format!("its revocation ({parts}) is repeated in the new identity home");
+            self.add(FindingKind::Carried, record, detail);
+        }
+        let lost = newest.describe_parts(lost);
         let secrets = own.identity().retirements_missing_in(newest).into_iter();
         for (record, parts) in secrets.map(|key| (key, "replacement".into())).chain(lost) {
             let detail = format!(

@@ -10,6 +10,11 @@ use kms_os::{
     error::{damaged, io_error},
     file::{private_dir, rename, secret_dir, write_private},
 };
+use kms_procedures::{
+    ProcedureError,
+    files::{self, node_name},
+    kit::Kit,
+};
 use kms_state::{Voter, decode, encode};
 use kms_types::{Incarnation, NodeId, Region};
 use serde::{Deserialize, Serialize};
@@ -22,9 +27,7 @@ use std::{
 
 use crate::{
     audit_import::{self, AuditImport, AuditSource},
-    directories::{self, node_name},
     error::RecoveryError,
-    kit::Kit,
     profile::split_address,
     request::RecoveryRequest,
 };
@@ -93,7 +96,7 @@ impl Journal {
         let path = dir.join(FILE);
         if !path.exists() {
             if !dir.join(WORK).is_dir() {
-                directories::require_empty(dir)?;
+                files::require_empty(dir)?;
             }
             return Ok(None);
         }
@@ -123,7 +126,7 @@ impl Journal {
         }
         match is_same && is_confirmed {
             true => Ok(Some(journal)),
-            false => Err(RecoveryError::OutputExists(path)),
+            false => Err(ProcedureError::OutputExists(path).into()),
         }
     }
 
@@ -228,9 +231,9 @@ impl OutputDir {
     pub(crate) fn begin(&self) -> Result<PathBuf, RecoveryError> {
         // Another process may have committed while this one waited for its confirmation.
         if self.path.join(FILE).exists() {
-            return Err(RecoveryError::OutputExists(self.path.join(FILE)));
+            return Err(ProcedureError::OutputExists(self.path.join(FILE)).into());
         }
-        directories::remove_tree(&self.staged())?;
+        files::remove_tree(&self.staged())?;
         private_dir(&self.staged())?;
         Ok(self.staged())
     }
@@ -247,12 +250,12 @@ impl OutputDir {
     /// Moves a committed result into place.
     pub fn publish(&self) -> Result<(), RecoveryError> {
         private_dir(&self.staged())?;
-        for from in directories::entries(&self.staged())? {
+        for from in files::entries(&self.staged())? {
             // A rename never replaces a directory that has content.
             let to = self.path.join(from.file_name().unwrap_or_default());
             rename(&from, &to).map_err(io_error("create", &to))?;
         }
-        directories::remove_tree(&self.work())
+        Ok(files::remove_tree(&self.work())?)
     }
 
     fn staged(&self) -> PathBuf {
@@ -269,7 +272,7 @@ pub(crate) fn identity_dir(work: &Path, region: &Region, nodes: &[Member]) -> Pa
 /// Returns the incarnations that interrupted runs with this output directory have created.
 pub(crate) fn unfinished_incarnations(output: &Path) -> Vec<Incarnation> {
     let read = |dir: PathBuf| decode::<Voter>(&fs::read(dir.join(VOTER)).ok()?).ok();
-    let dirs = directories::entries(&output.join(WORK)).unwrap_or_default();
+    let dirs = files::entries(&output.join(WORK)).unwrap_or_default();
     dirs.into_iter()
         .filter_map(read)
         .map(|it| it.incarnation)

@@ -13,6 +13,10 @@ use kms_os::{
     file::{private_dir, replace_private, write_private},
     system::{OsEntropy, now},
 };
+use kms_procedures::{
+    files::{self, copy},
+    kit::{Kit, public},
+};
 use kms_state::{Directory, RegionClock, RegionRole, SignedOrder, Voter, decode, encode};
 use kms_types::{Entropy, Incarnation, RegionMode};
 use std::{
@@ -22,10 +26,9 @@ use std::{
 use toml::{Table, Value};
 
 use crate::{
-    directories::{self, CONFIG, copy, listen_address, permitted_names},
+    directories::{self, CONFIG, listen_address, permitted_names},
     error::RecoveryError,
     journal::{VOTER, identity_dir},
-    kit::{Kit, public},
     plan::RegionPlan,
     profile::split_address,
     recovered::Recovered,
@@ -61,7 +64,7 @@ impl NewIdentity {
         let dir = identity_dir(work, &lost.region, &lost.nodes);
         let unusable = || cannot_create(format!("the identity of {}", lost.region));
         if !dir.exists() {
-            directories::create::<RecoveryError>(&dir, |dir| {
+            files::create::<RecoveryError>(&dir, |dir| {
                 let entropy: &mut dyn Entropy = &mut OsEntropy;
                 let public = write_region_keys(&dir.join("signing.key"), None, entropy)?;
                 let voter = Voter {

@@ -5,6 +5,7 @@ mod placement;
 mod text;
 
 use kms_admin::{OperatorError, is_retired, node_file::Member};
+use kms_procedures::{KitError, kit::Kit};
 use kms_region::OrderAuthority;
 use kms_state::{Directory, Level, RemovedVoter, RestoredKeys, State, Voter};
 use kms_types::{KeyId, Region};
@@ -19,7 +20,6 @@ use crate::{
     choose::{Choice, choose},
     error::RecoveryError,
     findings::Findings,
-    kit::Kit,
     merge::Sources,
     profile::Profile,
     rebuild::Rebuild,
@@ -220,7 +220,7 @@ impl Plan {
             .filter_map(State::trust_root)
             .any(|root| is_retired(root, kit.authority.certificate_pem()))
         {
-            return Err(RecoveryError::KitReplaced);
+            return Err(KitError::Replaced.into());
         }
         let mut running = survey.serving(&choice.directory);
         let level = return_level(&sources, choice.chosen.iter().any(Candidate::is_running))?;
@@ -229,7 +229,7 @@ impl Plan {
             survey.forget_nodes_outside(&choice.directory);
         }
         Ok(Self {
-            authorities: kit.ordered_authorities(&sources),
+            authorities: crate::kit::ordered_authorities(kit, &sources),
             running,
             level,
             ..Self::of_choice(request, choice, survey)
@@ -286,6 +286,13 @@ impl Plan {
             let home = it.data.state().identity_home();
             home.is_some_and(|(home, _)| self.lost.iter().any(|lost| lost.region == *home))
         })
+    }
+
+    /// Returns the identity home, if it runs.
+    pub(crate) fn running_home(&self) -> Option<&Region> {
+        let sources = self.sources();
+        let (home, _) = sources.newest_identity()?.identity_home()?;
+        self.running.get(home)
     }
 
     /// Returns the Region that would admit the lost ones without a majority.

@@ -103,6 +103,12 @@ impl Rebuild<'_> {
             None => &self.empty(region)?,
         };
         let RebuiltRegion { mut state, index } = self.merged(own, root_keys.is_some());
+        if let Some(newest) = self.sources.newest_identity()
+            && root_keys.is_some()
+            && !self.carry.revocations.is_empty()
+        {
+            state.recover_identity(self.carry.revocations.repeated_in(newest)?.identity());
+        }
         if let Some(domain) = own.domain_keys.values().next_back() {
             self.carry.add_keys(
                 &mut state,

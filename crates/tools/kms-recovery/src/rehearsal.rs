@@ -8,6 +8,10 @@ use kms_os::{
     error::io_error,
     signal::{SIGHUP, SIGINT, SIGTERM, Signals},
 };
+use kms_procedures::{
+    files,
+    kit::{Kit, draw_seed},
+};
 use std::{
     collections::BTreeSet,
     fs::{self, File},
@@ -20,11 +24,10 @@ use tokio::process::{Child, Command};
 use zeroize::Zeroizing;
 
 use crate::{
-    directories::{self, CONFIG},
+    directories::CONFIG,
     error::RecoveryError,
     findings::FindingKind,
     journal::{Journal, OutputDir},
-    kit::{Kit, draw_seed},
     plan::Plan,
     request::RecoveryRequest,
     seal::NewSeal,
@@ -131,7 +134,7 @@ pub async fn run(
         })
     };
     let found = tokio::select! {
-        found = verify::run(&kit, &journal, limit, QUIET_FOR) => found,
+        found = verify::run(&kit, &journal, Default::default(), limit, QUIET_FOR) => found,
         (exit, ..) = select_all(ends.map(Box::pin)) => failed(exit),
         _ = signals.recv() => failed("it was interrupted".into()),
     };
@@ -139,7 +142,7 @@ pub async fn run(
     for (_, node) in &mut nodes {
         drop(node.kill().await);
     }
-    directories::remove_tree(dir.path())?;
+    files::remove_tree(dir.path())?;
     let Verification {
         mut problems,
         unchecked,
@@ -240,10 +243,10 @@ pub async fn clean_up(dir: &Path) -> Result<(), RecoveryError> {
     // The nodes stop at the same moment, and may create files until they have.
     let began = Instant::now();
     while dir.exists() && began.elapsed() < NODES_STOP_WITHIN {
-        drop(directories::remove_tree(dir));
+        drop(files::remove_tree(dir));
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    directories::remove_tree(dir)
+    Ok(files::remove_tree(dir)?)
 }
 
 fn start_nodes(

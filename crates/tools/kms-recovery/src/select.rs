@@ -3,6 +3,7 @@
 
 use kms_crypto::RecoveryKey;
 use kms_node::backup::{ArchiveError, Authenticity, BackupName, BucketOptions, Location};
+use kms_procedures::kit::Kit;
 use std::{
     io::{self, IsTerminal},
     sync::Arc,
@@ -13,7 +14,6 @@ use crate::{
     aws,
     backup::{BackupSource, Selection},
     error::RecoveryError,
-    kit::Kit,
     recovered::Recovered,
 };
 

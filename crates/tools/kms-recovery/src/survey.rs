@@ -5,6 +5,10 @@ use kms_admin::{OperatorError, deployment::DeploymentView, operator::NodeView};
 use kms_crypto::RecoveryKey;
 use kms_node::backup::{About, BucketOptions, Location};
 use kms_os::{error::explain, net};
+use kms_procedures::{
+    KitError,
+    kit::{Kit, public},
+};
 use kms_state::Directory;
 use kms_types::{Incarnation, Region};
 use std::{
@@ -20,7 +24,6 @@ use crate::{
     disk,
     error::RecoveryError,
     journal::unfinished_incarnations,
-    kit::{Kit, public},
     merge::Sources,
     profile::Profile,
     recovered::RestoreError,
@@ -36,6 +39,8 @@ pub struct Survey {
     pub(crate) candidates: Vec<Candidate>,
     /// The profiles of surviving nodes.
     pub(crate) profiles: BTreeMap<Region, Profile>,
+    /// The profiles in the kit.
+    pub(crate) of_kit: BTreeMap<Region, Profile>,
     /// The nodes that respond, by address.
     pub(crate) nodes: BTreeMap<String, NodeView>,
     /// Backups that cannot be read, with their Region and their header if that is known.
@@ -63,6 +68,7 @@ pub async fn run(
 ) -> Result<Survey, RecoveryError> {
     let mut survey = Survey {
         backup_keys: kit.backup_keys()?,
+        of_kit: crate::kit::profiles(kit)?,
         unfinished: request
             .output
             .iter()
@@ -87,7 +93,7 @@ pub async fn run(
     let mut sources = Vec::new();
     for location in &request.backups {
         // A named bucket is usually in the store that the Regions were configured with.
-        let profile = kit.profiles.values().find(|it| it.backup("to").is_some());
+        let profile = survey.of_kit.values().find(|it| it.backup("to").is_some());
         let options = bucket_options(request, profile);
         survey
             .audit_sources
@@ -116,7 +122,7 @@ pub async fn run(
     let mut read_sources = 0;
     // Each source may name further locations and addresses.
     loop {
-        for profile in survey.known_profiles(&survey.candidates, kit) {
+        for profile in survey.known_profiles(&survey.candidates) {
             if let Some(to) = profile
                 .backup("to")
                 .filter(|to| reads_configured && locations.insert((*to).to_owned()))
@@ -144,6 +150,7 @@ pub async fn run(
         let mut addresses = survey.known_addresses(request, kit);
         addresses.retain(|address| !request.rehearse && asked.insert(address.clone()));
         if !has_new_backups && addresses.is_empty() {
+            survey.catch_up_with_home(kit).await?;
             survey.check_kit(kit, &sources).await?;
             return Ok(survey);
         }
@@ -248,7 +255,7 @@ impl Survey {
             .iter()
             .filter_map(|it| it.data.state().trust_root());
         if roots.any(|it| it.replaced_recipients.contains(&recipient)) {
-            self.warnings.insert(RecoveryError::KitReplaced.to_string());
+            self.warnings.insert(KitError::Replaced.to_string());
         }
         Ok(())
     }
@@ -261,12 +268,12 @@ impl Survey {
     }
 
     /// Returns the profiles of all sources, those that are likely to be newest first.
-    pub(crate) fn known_profiles(&self, sources: &[Candidate], kit: &Kit) -> Vec<Profile> {
+    pub(crate) fn known_profiles(&self, sources: &[Candidate]) -> Vec<Profile> {
         let recorded = sources
             .iter()
             .filter_map(|it| Profile::recorded(it.data.state()));
         recorded
-            .chain(self.profiles.values().chain(kit.profiles.values()).cloned())
+            .chain(self.profiles.values().chain(self.of_kit.values()).cloned())
             .collect()
     }
 
@@ -320,7 +327,7 @@ impl Survey {
                 .flat_map(|contact| contact.nodes.clone()),
         );
         all.extend(
-            self.known_profiles(&self.candidates, kit)
+            self.known_profiles(&self.candidates)
                 .into_iter()
                 .flat_map(|it| it.peers.into_values().flatten()),
         );
@@ -344,13 +351,37 @@ impl Survey {
         all
     }
 
+    /// Reads a running identity home again if a Region that was read after it has later IAM
+    /// records. Otherwise the plan would list those as unproven, and get another id in each run.
+    async fn catch_up_with_home(&mut self, kit: &Kit) -> Result<(), RecoveryError> {
+        let authorities = crate::kit::ordered_authorities(kit, &Sources::of(&self.candidates));
+        let position = |it: &Candidate| it.data.state().identity().position().clone();
+        let newest = self.candidates.iter().map(position).max();
+        for home in &mut self.candidates {
+            if let Origin::Running(address) = &home.origin
+                && home.data.state().is_identity_home()
+                && Some(position(home)) < newest
+            {
+                let mut leader = kit.operator(&authorities)?.connect(address).await?;
+                let data = crate::kit::read_region(kit, &mut leader).await?;
+                if data.about().incarnation == home.data.about().incarnation {
+                    home.data = data;
+                }
+            }
+        }
+        Ok(())
+    }
+
     async fn ask_nodes(
         &mut self,
         request: &RecoveryRequest,
         kit: &Kit,
         addresses: BTreeSet<String>,
     ) -> Result<(), RecoveryError> {
-        let operator = kit.operator(&kit.ordered_authorities(&Sources::of(&self.candidates)))?;
+        let operator = kit.operator(&crate::kit::ordered_authorities(
+            kit,
+            &Sources::of(&self.candidates),
+        ))?;
         let asked = addresses.into_iter().map(async |address| {
             let listens = net::connect(&address, net::Staleness::Allowed, CONNECT_TIMEOUT).await;
             drop(listens.ok()?);
@@ -375,16 +406,15 @@ impl Survey {
                 })
             {
                 kms_os::say_err!("Reading the state of {region}...");
-                let read = kit
-                    .read_region(&mut operator.connect(&address).await?)
-                    .await;
+                let read =
+                    crate::kit::read_region(kit, &mut operator.connect(&address).await?).await;
                 if read.is_err()
                     && let Ok(view) =
                         DeploymentView::of(&mut operator.connect(&address).await?).await
                     && let Some(root) = view.registration().as_ref().and_then(public::trust_root)
                     && root.replaced_recipients.contains(&kit.recipient()?.id())
                 {
-                    return Err(RecoveryError::KitReplaced);
+                    return Err(KitError::Replaced.into());
                 }
                 let data = read.map_err(|error| {
                     RecoveryError::PeerUnreadable(region.clone(), explain(&error))

@@ -6,6 +6,7 @@ mod model;
 mod restore;
 mod world;
 
+use kms_procedures::kit::Kit;
 use kms_region::{Order, OrderAuthority};
 use kms_rootkey::RootKeys;
 use kms_state::{OperatorKey, SignedOrder, TrustRoot};
@@ -16,7 +17,6 @@ use std::collections::BTreeSet;
 use crate::{
     RecoveryError,
     candidate::Candidate,
-    kit::Kit,
     plan::Plan,
     request::{LostRegion, RecoveryRequest},
     survey::Survey,

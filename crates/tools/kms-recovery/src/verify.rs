@@ -6,9 +6,11 @@ use kms_admin::{
     access::Access,
     admin_messages::{CheckRecoveryRequest, ClockReply, ConfirmClockRequest},
     operator::{NodeView, Operator},
+    pins::{PinStore, PinnedClient},
 };
 use kms_client::sweep::Progress;
 use kms_os::{error::explain, system::now};
+use kms_procedures::{files::node_name, kit::Kit};
 use kms_types::{
     Region,
     limits::{MOST_CLOCK_STEP_MS, SIGNATURE_WINDOW_MS},
@@ -19,10 +21,8 @@ use tokio::time::{Instant, sleep};
 pub use crate::client_check::clients_trust;
 use crate::{
     client_check::{self, ClientCheck},
-    directories::node_name,
     error::RecoveryError,
     journal::{Journal, WrittenRegion},
-    kit::Kit,
 };
 
 const PAUSE: Duration = Duration::from_millis(250);
@@ -73,11 +73,12 @@ impl FromIterator<Warning> for Warnings {
 pub async fn run(
     kit: &Kit,
     journal: &Journal,
+    pins: PinStore,
     limit: Duration,
     quiet_for: Duration,
 ) -> Result<Verification, RecoveryError> {
     let access = Access::new(
-        kit.operator(&journal.authorities)?,
+        kit.operator(&journal.authorities)?.with_pins(pins),
         journal.contacts.clone(),
     );
     let began = Instant::now();
@@ -225,6 +226,7 @@ async fn wait_for_backup(
 ) -> Option<Warning> {
     let began = Instant::now();
     loop {
+        let is_late = began.elapsed() >= FIRST_BACKUP_LIMIT;
         let views = join_all(written.nodes.values().map(|it| operator.status(it))).await;
         let pending = match views.into_iter().flatten().find(NodeView::is_leader) {
             None => "could not be checked for backups: no leader responds",
@@ -238,13 +240,14 @@ async fn wait_for_backup(
                         "{region} makes no backups: add [backup] to its configuration"
                     )));
                 }
-                if let Some(alarm) = &leader.backup_failure {
+                // An attempt from before the nodes were unlocked is repeated within this time.
+                if let Some(alarm) = leader.backup_failure.filter(|_| is_late) {
                     return Some(Warning::Failed(format!("{region} cannot back up: {alarm}")));
                 }
                 "has not finished a backup yet"
             }
         };
-        if began.elapsed() >= FIRST_BACKUP_LIMIT {
+        if is_late {
             return Some(Warning::Unchecked(format!("{region} {pending}")));
         }
         sleep(PAUSE).await;
@@ -287,13 +290,19 @@ async fn restore_secrets(
 ) -> Result<bool, RecoveryError> {
     let addresses = journal.contacts.iter().flat_map(|contact| &contact.nodes);
     let views = join_all(addresses.map(|address| access.operator().status(address))).await;
-    let home = views
-        .iter()
-        .flatten()
-        .find(|it| it.identity.home.as_ref() == Some(&it.region));
-    let Some(address) = home.and_then(|view| view.leader_address()) else {
+    let home = views.iter().flatten().find_map(|view| {
+        let region = access
+            .data_regions()
+            .find(|it| it.as_str() == view.region)?;
+        let is_home = view.identity.home.as_ref() == Some(&view.region);
+        Some((region, view.leader_address().filter(|_| is_home)?))
+    });
+    let Some((region, address)) = home else {
         return Ok(false);
     };
+    if journal.secrets.is_empty() {
+        return Ok(true);
+    }
     let keys = kit.backup_keys()?;
     let secrets = journal.secrets.iter().filter_map(|(id, sealed)| {
         Some((
@@ -301,7 +310,8 @@ async fn restore_secrets(
             keys.iter().find_map(|key| key.open(id, &sealed.0))?,
         ))
     });
-    let mut home = access.operator().connect(address).await?;
+    let home = access.operator().connect(address).await?;
+    let mut home = PinnedClient::new(access, region, &home).await?;
     kit.restore_secrets(&mut home, &secrets.collect::<Vec<_>>())
         .await?;
     Ok(true)

@@ -3,8 +3,9 @@
 use kms_admin::{
     AdminClient, OperatorError, OperatorOrders,
     access::Access,
-    admin_messages as messages,
     deployment::{contacts, order},
+    node_file::Role,
+    pins::{Pins, RegionPins},
 };
 use kms_crypto::Envelope;
 use kms_node::Hex;
@@ -13,17 +14,22 @@ use kms_os::{
     file::secret_dir,
     system::{OsEntropy, now},
 };
+use kms_procedures::{
+    files::{copy, node_name},
+    kit::{AccessSecret, Kit, public},
+    regions::{RegionChange, Renewal, prepare::PreparedRegion},
+};
 use kms_region::OrderedAction;
 use kms_rootkey::{FileProvider, RootKeyProvider, RootKeys};
 use kms_state::{DeploymentFact, Directory, SignedOrder, State};
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use crate::{
-    directories::{copy, node_name, permitted_names},
+    directories::{member_pin, permitted_names},
     error::RecoveryError,
     findings::FindingKind,
     journal::{ClientAccess, Journal, OutputDir, WrittenRegion},
-    kit::{AccessSecret, Kit, public, write_credentials},
+    kit::write_credentials,
     merge::Sources,
     node_files::{NewIdentity, NodeWriter},
     plan::{Plan, RegionPlan},
@@ -126,13 +132,19 @@ pub(crate) async fn execute(
     secrets.retain(|(id, _)| !plan.carry.removes_secret(id));
 
     let mut regions = BTreeMap::new();
+    let mut pins = Pins::default();
     for (lost, identity) in plan.lost.iter().zip(&identities) {
         kms_os::say_err!("Writing the nodes of {}...", lost.region);
         let rebuilt = rebuild.region(&lost.region, root_keys.get(&lost.region), now())?;
+        let mut members = RegionPins::new();
         for node in &lost.nodes {
             let dir = staged.join(node_name(&lost.region, node.id));
             rebuilt.write(&writer.write(&dir, lost, identity, node)?)?;
+            members.insert(node.id, member_pin(&dir, &node.cluster)?);
         }
+        pins.set(&lost.region, members);
+        let earlier = rebuild.sources.of_region(&lost.region);
+        pins.add_former(earlier.flat_map(|it| it.applied.member_keys()));
         let missing = lost
             .findings
             .0
@@ -161,13 +173,15 @@ pub(crate) async fn execute(
             .iter()
             .filter(|it| !it.is_witness)
             .map(|it| (it.region.clone(), it.profile.clone()));
-        let profile = kit.profile(
+        let profile = crate::kit::profile(
+            kit,
             home.unwrap_or(&model.about.region),
             &rebuild.sources,
             &profiles.collect(),
         )?;
         let operator = staged.join("operator");
         kit.write_operator_dir(&operator, &contacts)?;
+        pins.write(&operator)?;
         writer.write_trust(&operator)?;
         write_credentials(&operator, &profile, &secrets)?;
     }
@@ -287,29 +301,46 @@ async fn renew(
     );
     let proposer = plan.proposer().map(|it| it.region().clone());
     require_silence(&mut access.leader(proposer.as_ref()).await?, plan).await?;
+    if let Some(home) = plan.running_home().cloned() {
+        let revocations = std::mem::take(&mut plan.carry.revocations);
+        revocations.send(kit, &access, &home).await?;
+    }
+    let lost = plan.lost.iter().map(|it| &it.region);
+    let change = RegionChange {
+        access: &lost.fold(access.clone(), Access::without),
+        proposer: proposer.as_ref(),
+    };
     for (lost, NewIdentity { voter, .. }) in plan.lost.iter().zip(identities) {
         kms_os::say_err!("Admitting the new incarnation of {}...", lost.region);
-        let request = messages::RegionInviteRequest {
-            region: lost.region.to_string(),
-            role: if lost.is_witness { "witness" } else { "data" }.into(),
-            incarnation: voter.incarnation.to_string(),
+        let prepared = PreparedRegion {
+            region: lost.region.clone(),
+            role: if lost.is_witness {
+                Role::Witness
+            } else {
+                Role::Data
+            },
+            incarnation: voter.incarnation,
             verifying_key: hex::encode(voter.verifying_key.0),
-            nodes: lost.nodes.iter().map(|node| node.cluster.clone()).collect(),
-            renews: true,
-            stays_primary: true,
-            unsafe_without_majority: !plan.has_majority(),
-            confirmation: lost.region.to_string(),
-            order: None,
         };
-        let invite =
-            async |leader: &mut AdminClient| Ok(leader.region_invite(request.clone()).await?);
-        access.command(proposer.as_ref(), invite).await?;
+        let nodes = Vec::from_iter(lost.nodes.iter().map(|node| node.cluster.clone()));
+        let renewal = Renewal {
+            confirmation: lost.region.to_string(),
+            stays_primary: true,
+            // The new nodes start from the newest IAM records of all sources.
+            accepts_iam_loss: true,
+            is_unsafe: !plan.has_majority(),
+        };
+        let admitted = change.renew(&prepared, &nodes, renewal).await?;
+        // No reason to stop: the recovery verifies its own goal, once the nodes run.
+        admitted
+            .remainders
+            .iter()
+            .for_each(|it| kms_os::say_err!("note: {it}"));
     }
     // Stops and IAM changes may have arrived while the operator read the plan.
     for running in plan.chosen.iter_mut().filter(|it| it.is_running()) {
-        running.data = kit
-            .read_region(&mut access.leader(Some(running.region())).await?)
-            .await?;
+        running.data =
+            crate::kit::read_region(kit, &mut access.leader(Some(running.region())).await?).await?;
     }
     let directory = plan.proposer().and_then(|it| it.data.state().directory());
     Ok(directory.cloned().ok_or(OperatorError::NoRegion)?)
@@ -359,5 +390,5 @@ fn registration(
         &about.region,
         OrderedAction::Deployment(fact),
     );
-    kit.sign_as_authority(&order).map(Some)
+    Ok(kit.sign_as_authority(&order).map(Some)?)
 }

@@ -20,7 +20,10 @@ pub trait Deployment: Send + Sync {
         questions: Vec<Question>,
     ) -> Reply<'a, Vec<Result<Explanation, Refused>>>;
 
-    /// This program with these words about this deployment, ready to be started.
+    /// Runs a fault or a promotion, given as the words of its command. Returns its result as text.
+    fn perform(&self, words: Vec<String>) -> Reply<'_, String>;
+
+    /// This program with these words about this deployment, for a drill or a forecast.
     fn program(&self, words: &[String]) -> Result<Command, Refused>;
 }
 

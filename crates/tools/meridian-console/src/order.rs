@@ -1,7 +1,7 @@
 //! Orders: what the page has done to a deployment is a command of this program, with the same
 //! words, checks and answers as in a terminal. Only the commands below are taken.
 
-use std::{fmt, process::Output, time::Duration};
+use std::{fmt, time::Duration};
 
 use crate::{
     deployment::{Deployment, Refused},
@@ -10,7 +10,7 @@ use crate::{
 
 /// A Region that comes in needs longest.
 const LIMIT: Duration = Duration::from_secs(150);
-const COMMANDS: [&str; 25] = [
+const COMMANDS: [&str; 24] = [
     "local kill",
     "local stop",
     "local pause",
@@ -36,7 +36,6 @@ const COMMANDS: [&str; 25] = [
     "local add-region",
     "local remove-region",
     "region promote",
-    "key promote",
 ];
 /// Flags that say how. None names a file, or another deployment.
 const FLAGS: [&str; 27] = [
@@ -125,42 +124,26 @@ impl Order {
 
     /// Has it done; the answer is what a terminal would show.
     pub(crate) async fn give(&self, deployment: &dyn Deployment) -> Result<String, Refused> {
-        said(&self.run(deployment).await?)
+        self.within_limit(deployment.perform(self.0.clone()))
+            .await?
     }
 
     /// Returns the text of `status --if-lost`, whatever its verdict.
     pub(crate) async fn forecast(deployment: &dyn Deployment) -> Result<String, Refused> {
-        let output = Self(vec!["status".into(), "--if-lost".into()])
-            .run(deployment)
-            .await?;
+        let order = Self(vec!["status".into(), "--if-lost".into()]);
+        let mut program = deployment.program(&order.0)?;
+        let output = order.within_limit(program.kill_on_drop(true).output());
+        let output = output.await?.map_err(|error| Refused(error.to_string()))?;
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         match output.stdout.is_empty() {
-            true => said(&output),
-            false => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+            true => Err(Refused(text(&output.stderr))),
+            false => Ok(text(&output.stdout)),
         }
     }
 
-    async fn run(&self, deployment: &dyn Deployment) -> Result<Output, Refused> {
-        let mut program = deployment.program(&self.0)?;
-        program.kill_on_drop(true);
+    async fn within_limit<T>(&self, work: impl Future<Output = T>) -> Result<T, Refused> {
         let late = |_| Refused(format!("`{self}` takes longer than {} s", LIMIT.as_secs()));
-        let ended = tokio::time::timeout(LIMIT, program.output())
-            .await
-            .map_err(late)?;
-        ended.map_err(|error| Refused(error.to_string()))
-    }
-}
-
-fn said(output: &Output) -> Result<String, Refused> {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    match output.status.success() {
-        true => Ok(text(&output.stdout)),
-        false => {
-            let errors = text(&output.stderr);
-            let errors = errors.trim_start_matches("meridian: ");
-            // After the first empty line stands how the command is used.
-            let reason = errors.split("\n\n").next().unwrap_or_default();
-            Err(Refused(reason.to_owned()))
-        }
+        tokio::time::timeout(LIMIT, work).await.map_err(late)
     }
 }
 

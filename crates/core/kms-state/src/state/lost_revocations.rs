@@ -70,10 +70,36 @@ impl State {
         let Some((_, epoch)) = home.filter(|_| self.is_identity_home()) else {
             return Err(Refusal::NotIdentityHome(home.map(|(home, _)| home.clone())));
         };
-        let epoch = epoch.clone();
         if self.former_homes().all(|region| region != from) {
             return Err(Refusal::IdentityGap);
         }
+        self.repeat_in(&epoch.clone(), from, changes)
+    }
+
+    /// Returns the changes that this former home would offer to a home with the records `newer`.
+    pub fn changes_lost_to(&self, newer: &Identity) -> Vec<LostChange> {
+        let mut returned = self.clone();
+        returned.recover_identity(newer);
+        returned.lost_changes_after(None).cloned().collect()
+    }
+
+    /// Repeats revocations offline, as the next changes of the home that wrote these records. A
+    /// running Region's state may already have the renewal of `from`.
+    pub fn recover_revocations(
+        &mut self,
+        from: &Region,
+        changes: &[LostChange],
+    ) -> Result<(), Refusal> {
+        let epoch = self.identity().position().epoch.clone();
+        self.repeat_in(&epoch.ok_or(Refusal::IdentityGap)?, from, changes)
+    }
+
+    fn repeat_in(
+        &mut self,
+        epoch: &Epoch,
+        from: &Region,
+        changes: &[LostChange],
+    ) -> Result<(), Refusal> {
         let before = self.identity().clone();
         let noted = self.tables.changed_parts.clone();
         // The sender names the fork, and must not reach what was created after its epoch.
@@ -91,7 +117,7 @@ impl State {
                 records: &before,
             });
             if let Some(change) = lost.repeat(self.identity(), since, self.calendar_time()) {
-                self.change_identity(&change, &epoch)?;
+                self.change_identity(&change, epoch)?;
             }
         }
         Ok(())

@@ -1,7 +1,8 @@
 //! `snapshot`, `restore`, `evict`: all disks of a Region come back at an earlier state, and it is
 //! done without. A node's own disk is never restored, it is replaced.
 
-use kms_admin::admin_messages as messages;
+use kms_admin::confirm::ConfirmArgs;
+use kms_procedures::eviction::Eviction;
 use kms_types::Region;
 use meridian_local::{error::io_error, node_key::NodeKey, protocol::Action, regions::ended};
 use std::{
@@ -116,19 +117,19 @@ impl Context<'_> {
     }
 
     async fn evict_from(&self, key: &DrillKey, region: &Region) -> Result<(), Error> {
-        let request = messages::RegionEvictRequest {
-            key: key.id.clone(),
-            region: region.to_string(),
-            // The drill's definition says so.
-            confirmation: region.to_string(),
-            // Signed by the client.
-            order: None,
-        };
+        let id = Some(key.parsed_id()?);
         let mut client = self.region_leader(&key.primary).await?;
-        let said = client.region_evict(request).await;
+        // The drill's definition says so.
+        let confirm = ConfirmArgs::typed(region);
+        let said = async {
+            let eviction = Eviction::prepare(&mut client, region, id, &confirm).await?;
+            eviction.execute(client).await
+        };
+        let said = said.await.map_err(Box::new);
         let key = key.id.clone();
-        said.map_err(|error| StepError::KeyRefused { key, error })?;
-        Ok(())
+        let mut report = said.map_err(|error| StepError::KeyRefused { key, error })?;
+        let left = report.remainders.pop();
+        left.map_or(Ok(()), |it| Err(StepError::Incomplete(it).into()))
     }
 
     fn data(&self, node: &NodeKey) -> Result<PathBuf, Error> {

@@ -3,8 +3,9 @@
 
 use kms_admin::{confirm::ConfirmArgs, operator::PromotedKey};
 use kms_procedures::{
+    Remainder,
     home_secrets::HomeSecrets,
-    promotion::{Promotion, PromotionScope},
+    promotion::{Promotion, PromotionReport, PromotionScope},
 };
 use kms_types::Region;
 use serde_json::json;
@@ -115,7 +116,7 @@ impl Context<'_> {
         for key in keys {
             let seen = catch_up::shared(&self.callers, to, key).await;
             if seen.is_none_or(|seen| seen.primary != to.as_str()) {
-                let about = asked?.into_iter().find(|said| said.key == key.id);
+                let about = asked?.keys.into_iter().find(|said| said.key == key.id);
                 let not_promoted = StepError::NotPromoted {
                     key: key.id.clone(),
                     region: to.clone(),
@@ -123,6 +124,18 @@ impl Context<'_> {
                 };
                 return Err(not_promoted.into());
             }
+        }
+        // The command would have failed, although the drill's own keys have moved.
+        let remainders = asked?.remainders;
+        let live = self.live();
+        let is_away = |it: &Region| !live.contains(it) || self.is_unavailable(it);
+        let is_other_away = self.regions.iter().any(|it| it != from && is_away(it));
+        let is_excused = |it: &Remainder| is_other_away && follows_from_outage(it);
+        if let Some(fault) = remainders.iter().find(|it| !is_excused(it)) {
+            return Err(StepError::Incomplete(fault.clone()).into());
+        }
+        for remainder in &remainders {
+            self.observer.event(format!("{to} reports: {remainder}"));
         }
         Ok(())
     }
@@ -133,13 +146,15 @@ impl Context<'_> {
         from: &Region,
         to: &Region,
         keys: &[DrillKey],
-    ) -> Result<Vec<PromotedKey>, Error> {
+    ) -> Result<PromotionReport, Error> {
         // Others use a deployment as well: a drill moves its own keys there, and nobody else's.
         let scopes = match self.environment {
             Ground::Local(_) => vec![PromotionScope::Lost(from.clone())],
             Ground::Site(_) => {
-                let ids = keys.iter().filter_map(|key| key.id.parse().ok());
-                ids.map(PromotionScope::Key).collect()
+                let ids = keys
+                    .iter()
+                    .map(|key| key.parsed_id().map(PromotionScope::Key));
+                ids.collect::<Result<_, _>>()?
             }
         };
         let access = self.environment.access()?;
@@ -147,7 +162,7 @@ impl Context<'_> {
             true => ConfirmArgs::typed(to),
             false => ConfirmArgs::typed(""),
         };
-        let mut promoted = Vec::new();
+        let mut all = PromotionReport::default();
         for scope in scopes {
             let promotion = Promotion {
                 access: &access,
@@ -161,12 +176,10 @@ impl Context<'_> {
             };
             let report = promotion.run().await;
             let report = report.map_err(StepError::PromotionRefused)?;
-            for remainder in &report.remainders {
-                self.observer.event(format!("{to} reports: {remainder}"));
-            }
-            promoted.extend(report.keys);
+            all.keys.extend(report.keys);
+            all.remainders.extend(report.remainders);
         }
-        Ok(promoted)
+        Ok(all)
     }
 
     async fn promotion_is_refused(
@@ -179,7 +192,7 @@ impl Context<'_> {
         // Either the whole command is refused, as without its confirmation, or each key with a
         // reason.
         let words = match self.ask_to_promote(wanted, from, to, &keys).await {
-            Ok(said) => {
+            Ok(PromotionReport { keys: said, .. }) => {
                 if let Some(promoted) = said.iter().find(|key| key.promoted) {
                     return Err(StepError::Promoted(promoted.key.clone()).into());
                 }
@@ -300,6 +313,16 @@ impl Context<'_> {
             tokio::time::sleep(PAUSE).await;
         }
     }
+}
+
+/// Returns `true` for what the loss of a further Region leaves, however well the promotion works.
+fn follows_from_outage(remainder: &Remainder) -> bool {
+    matches!(
+        remainder,
+        Remainder::PrimarySilent { .. }
+            | Remainder::KeysElsewhere { .. }
+            | Remainder::Unchecked { .. }
+    )
 }
 
 fn leads(seen: Option<&catch_up::Shared>, region: &Region) -> bool {

@@ -3,10 +3,7 @@
 
 use kms_admin::{AdminClient, confirm::ConfirmArgs};
 use kms_os::{error::explain, system::OsEntropy};
-use kms_procedures::{
-    ProcedureError, Remainder,
-    membership::{Membership, MembershipReport},
-};
+use kms_procedures::{ChangeReport, ProcedureError, Remainder, membership::Membership};
 use kms_types::Region;
 use meridian_local::{
     control,
@@ -111,7 +108,7 @@ impl Context<'_> {
     async fn change_members(&self, old: &NodeKey, plan: &NodePlan) -> Result<(), Error> {
         let access = self.environment.access()?;
         let members = || Membership::new(&access, Some(&old.region));
-        let note = |result: Result<MembershipReport, ProcedureError>| {
+        let note = |result: Result<ChangeReport, ProcedureError>| {
             let refused = |error: &dyn std::error::Error| StepError::MembersRefused {
                 region: old.region.clone(),
                 error: explain(error),

@@ -2,13 +2,13 @@
 
 use clap::{Args, Subcommand};
 use kms_admin::confirm::{ConfirmArgs, Cost};
-use kms_os::{say, span::Span};
+use kms_os::{say_err, span::Span};
 use serde_json::json;
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     clock::{Clocks, RegionTime, furthest},
-    commands::flags::DirArgs,
+    commands::flags::{CommandOutput, OutputArgs},
     error::Error,
 };
 
@@ -36,10 +36,7 @@ MERIDIAN_LOCAL_ASSUME_YES=1 accepts the deletion of keys without --confirm.")]
 #[derive(Debug, Args)]
 pub struct ShowArgs {
     #[command(flatten)]
-    dir: DirArgs,
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
+    output: OutputArgs,
 }
 
 /// Flags of `local clock advance`.
@@ -54,37 +51,29 @@ pub struct AdvanceArgs {
     #[arg(long, value_name = "SECS", default_value_t = 120)]
     wait: u64,
     #[command(flatten)]
-    confirm: ConfirmArgs,
+    pub(super) confirm: ConfirmArgs,
     #[command(flatten)]
-    dir: DirArgs,
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
+    output: OutputArgs,
 }
 
 /// Runs the command.
-pub(super) async fn run(command: &ClockCommand) -> Result<(), Error> {
-    match command {
-        ClockCommand::Show(args) => show(args).await,
-        ClockCommand::Advance(args) => advance(args).await,
-    }
+pub(super) async fn run(command: &ClockCommand) -> Result<CommandOutput, Error> {
+    let (output, times) = match command {
+        ClockCommand::Show(ShowArgs { output }) => {
+            (output, Clocks::open(&output.data_dir()?)?.show().await?)
+        }
+        ClockCommand::Advance(args) => (&args.output, advance(args).await?),
+    };
+    let lines = Vec::from_iter(times.iter().map(RegionTime::line));
+    Ok(CommandOutput {
+        text: lines.join("\n"),
+        json: json!({ "regions": times }).to_string(),
+        wants_json: output.json,
+    })
 }
 
-async fn show(args: &ShowArgs) -> Result<(), Error> {
-    let times = Clocks::open(&args.dir.data_dir()?)?.show().await?;
-    print(&times, args.json);
-    Ok(())
-}
-
-fn print(times: &[RegionTime], as_json: bool) {
-    match as_json {
-        true => say!("{}", json!({ "regions": times })),
-        false => times.iter().for_each(|time| say!("{}", time.line())),
-    }
-}
-
-async fn advance(args: &AdvanceArgs) -> Result<(), Error> {
-    let dir = args.dir.data_dir()?;
+async fn advance(args: &AdvanceArgs) -> Result<Vec<RegionTime>, Error> {
+    let dir = args.output.data_dir()?;
     let clocks = Clocks::open(&dir)?;
     // Nothing is moved while a Region cannot be: the Regions' clocks stay together.
     let before = clocks.show().await?;
@@ -104,18 +93,15 @@ async fn advance(args: &AdvanceArgs) -> Result<(), Error> {
     // each time.
     for ahead in args.by.steps(args.step) {
         let offset_ms = start_ms.saturating_add(ahead.as_ms());
-        let mut progress = Progress::new(args.json);
+        let mut progress = Progress::new(args.output.json);
         times = clocks
             .advance_to(offset_ms, wait, &mut |times| progress.show(times))
             .await?;
     }
-    if args.json {
-        print(&times, true);
-    }
-    Ok(())
+    Ok(times)
 }
 
-/// Prints a Region's line when what is due there has changed.
+/// Reports a Region's line while events are due there.
 struct Progress {
     quiet: bool,
     shown: BTreeMap<String, (u64, u64)>,
@@ -132,8 +118,9 @@ impl Progress {
     fn show(&mut self, times: &[RegionTime]) {
         for time in times {
             let now = (time.due, time.under_way);
-            if self.shown.insert(time.region.clone(), now) != Some(now) && !self.quiet {
-                say!("{}", time.line());
+            let has_changed = self.shown.insert(time.region.clone(), now) != Some(now);
+            if has_changed && now != (0, 0) && !self.quiet {
+                say_err!("{}", time.line());
             }
         }
     }

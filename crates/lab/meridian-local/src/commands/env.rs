@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 use kms_os::say;
 
 use crate::{
-    commands::flags::{DATA_DIR_VARIABLE, DirArgs, OPERATOR_VARIABLE},
+    commands::flags::{CommandOutput, DATA_DIR_VARIABLE, DirArgs, OPERATOR_VARIABLE},
     console_address,
     control_api::{Access, TOKEN_VARIABLE},
     credentials::root_credential,
@@ -57,31 +57,52 @@ const OTHER_NAMES: [&str; 6] = [
     OPERATOR_VARIABLE,
 ];
 
-/// Prints the lines; writes the profiles anew.
-pub(super) fn run(args: &EnvArgs) -> Result<(), Error> {
-    let (dir, selection) = args.dir.select()?;
-    let cluster = Cluster::open(&dir)?;
-    env_files::write(&dir, &cluster)?;
+/// Returns the variables for a client of the control API.
+pub(super) fn query(args: &EnvArgs) -> Result<CommandOutput, Error> {
+    let dir = args.dir.data_dir()?;
+    let pairs = variables(args, &dir, dir.root().display().to_string())?;
+    Ok(CommandOutput {
+        text: String::new(),
+        json: to_json(pairs).to_string(),
+        wants_json: true,
+    })
+}
+
+fn to_json(mut pairs: Vec<(&str, String)>) -> serde_json::Value {
+    // JSON cannot unset a variable; an empty one counts as unset.
+    pairs.push((OPERATOR_VARIABLE, String::new()));
+    pairs.into_iter().collect()
+}
+
+/// Writes the profiles anew.
+fn variables(
+    args: &EnvArgs,
+    dir: &DataDir,
+    selection: String,
+) -> Result<Vec<(&'static str, String)>, Error> {
+    let cluster = Cluster::open(dir)?;
+    env_files::write(dir, &cluster)?;
     let endpoint = match (&args.host, args.https) {
         (Some(host), true) => format!("https://{}", kms_os::net::with_port(host, cluster.gateway)),
         (Some(host), false) => format!("http://{}", kms_os::net::with_port(host, cluster.gateway)),
         (None, true) => cluster.https_endpoint(),
         (None, false) => cluster.endpoint(),
     };
-    let mut pairs = pairs(&dir, &cluster, endpoint, args.region.as_ref())?;
-    if let Some(access) = Access::load(&dir)? {
+    let mut pairs = pairs(dir, &cluster, endpoint, args.region.as_ref())?;
+    if let Some(access) = Access::load(dir)? {
         pairs.push(("MERIDIAN_CONTROL_URL", access.url(args.host.as_deref())));
         pairs.push((TOKEN_VARIABLE, access.token));
     }
     pairs.push((DATA_DIR_VARIABLE, selection));
+    Ok(pairs)
+}
+
+/// Prints the lines.
+pub(super) fn run(args: &EnvArgs) -> Result<(), Error> {
+    let (dir, selection) = args.dir.select()?;
+    let pairs = variables(args, &dir, selection)?;
     if args.json {
-        // JSON cannot unset a variable; an empty one counts as unset.
-        pairs.push((OPERATOR_VARIABLE, String::new()));
-        let object: serde_json::Map<_, _> = pairs
-            .into_iter()
-            .map(|(k, v)| (k.to_owned(), v.into()))
-            .collect();
-        say!("{}", serde_json::Value::Object(object));
+        say!("{}", to_json(pairs));
         return Ok(());
     }
     say!("{}", without(args.shell));

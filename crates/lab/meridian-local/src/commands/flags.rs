@@ -113,7 +113,7 @@ pub(crate) struct OutputArgs {
     pub(crate) dir: DirArgs,
     /// Print JSON.
     #[arg(long)]
-    json: bool,
+    pub(crate) json: bool,
 }
 
 impl OutputArgs {
@@ -122,8 +122,36 @@ impl OutputArgs {
         self.dir.data_dir()
     }
 
-    /// Prints what was done.
-    pub(crate) fn print(&self, text: &str, value: serde_json::Value) {
-        say::answer(self.json, &value, || say!("{text}"));
+    /// Returns what was done, in both forms.
+    pub(crate) fn reply(&self, text: &str, value: impl serde::Serialize) -> CommandOutput {
+        CommandOutput {
+            text: text.to_owned(),
+            json: serde_json::to_string_pretty(&value).unwrap_or_default(),
+            wants_json: self.json,
+        }
+    }
+}
+
+/// The result of a command, for a terminal, the console or the control API.
+#[derive(Debug)]
+#[must_use]
+pub struct CommandOutput {
+    /// For people.
+    pub text: String,
+    /// For programs.
+    pub json: String,
+    pub(crate) wants_json: bool,
+}
+
+impl CommandOutput {
+    pub(crate) fn print(self) {
+        say!(
+            "{}",
+            if self.wants_json {
+                self.json
+            } else {
+                self.text
+            }
+        );
     }
 }

@@ -9,7 +9,12 @@ use serde_json::json;
 use std::time::Duration;
 
 use crate::{
-    commands::flags::OutputArgs, control, error::Error, fault_meter::FaultId, faults, target::Side,
+    commands::flags::{CommandOutput, OutputArgs},
+    control,
+    error::Error,
+    fault_meter::FaultId,
+    faults,
+    target::Side,
 };
 
 /// Flags of `local faults`.
@@ -50,7 +55,7 @@ pub(super) const HEAL_EXAMPLES: &str = "Examples:
   meridian local heal --id 3                   one fault
   meridian local heal us-east-1 eu-west-1      every fault between the two, in both directions";
 
-pub(super) async fn list(args: &ListArgs) -> Result<(), Error> {
+pub(super) async fn list(args: &ListArgs) -> Result<CommandOutput, Error> {
     let dir = args.output.data_dir()?;
     let records = faults::list(&dir).await?;
     let report = control::report(&dir).await?;
@@ -89,20 +94,18 @@ pub(super) async fn list(args: &ListArgs) -> Result<(), Error> {
     {
         fields.insert("faults".to_owned(), json!(shown));
     }
-    args.output.print(text.trim_end(), value);
-    Ok(())
+    Ok(args.output.reply(text.trim_end(), value))
 }
 
-pub(super) async fn heal(args: &HealArgs) -> Result<(), Error> {
+pub(super) async fn heal(args: &HealArgs) -> Result<CommandOutput, Error> {
     let dir = args.output.data_dir()?;
     if let Some(id) = args.id {
         let record = faults::heal_one(&dir, id).await?;
         let text = format!("fault {id} has ended: {}", record.description);
-        args.output.print(
+        return Ok(args.output.reply(
             &text,
             json!({ "healed": record.description, "fault": record }),
-        );
-        return Ok(());
+        ));
     }
     let (what, sides) = match (&args.a, &args.b) {
         // `leader` is whoever leads now, which need not be the node that was cut off.
@@ -116,7 +119,7 @@ pub(super) async fn heal(args: &HealArgs) -> Result<(), Error> {
     if args.all {
         faults::start_all(&dir, Duration::from_secs(120)).await?;
     }
-    args.output
-        .print(&format!("healed: {what}"), json!({ "healed": what }));
-    Ok(())
+    Ok(args
+        .output
+        .reply(&format!("healed: {what}"), json!({ "healed": what })))
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 use crate::{
-    commands::flags::OutputArgs,
+    commands::flags::{CommandOutput, OutputArgs},
     error::Error,
     fault::{Action, Fault, FaultRecord},
     fault_spec::{FaultSpec, ResolveError},
@@ -23,13 +23,13 @@ pub struct InjectCommand {
     wait: Option<Duration>,
 }
 
-pub(super) async fn run(command: &InjectCommand) -> Result<(), Error> {
+pub(super) async fn run(command: &InjectCommand) -> Result<CommandOutput, Error> {
     let InjectCommand { spec, output, wait } = command;
     let dir = output.data_dir()?;
     let mut fault = match spec.resolve(&dir).await {
         Ok(fault) => fault,
         Err(ResolveError::Cluster(error)) => return Err(error),
-        Err(usage) => clap::Error::raw(ErrorKind::InvalidValue, format!("{usage}\n")).exit(),
+        Err(ResolveError::Usage(why)) => return Err(Error::Usage(why)),
     };
     let warnings = match &mut fault {
         Fault::Call(fault) => faults::resolve_keys(&dir, fault).await?,
@@ -51,8 +51,7 @@ pub(super) async fn run(command: &InjectCommand) -> Result<(), Error> {
     for warning in &warnings {
         text += &format!("\nwarning: {warning}");
     }
-    output.print(&text, to_json(spec, &record, &warnings));
-    Ok(())
+    Ok(output.reply(&text, to_json(spec, &record, &warnings)))
 }
 
 /// Returns the fault with its targets as text, which is how these commands have always printed it.

@@ -7,7 +7,7 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 
 use crate::{
-    commands::flags::OutputArgs,
+    commands::flags::{CommandOutput, OutputArgs},
     error::{Error, RequestError, io_error},
     fault::Fault,
     faults::inject,
@@ -54,16 +54,16 @@ A file:
 Each direction gets half of the round-trip time. `meridian local heal` removes the latency.";
 
 /// Runs the command.
-pub(super) async fn run(args: &LatencyCommandArgs) -> Result<(), Error> {
+pub(super) async fn run(args: &LatencyCommandArgs) -> Result<CommandOutput, Error> {
     let dir = args.output.data_dir()?;
     let wanted = LatencyArgs {
         file: args.file.clone(),
         preset: args.preset,
     };
     let lines = apply(&dir, &wanted).await?;
-    args.output
-        .print(&lines.join("\n"), json!({ "latency": lines }));
-    Ok(())
+    Ok(args
+        .output
+        .reply(&lines.join("\n"), json!({ "latency": lines })))
 }
 
 /// Sets what is wanted, if anything, in the running cluster in `dir`; a line for each pair of

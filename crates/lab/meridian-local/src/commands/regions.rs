@@ -8,7 +8,7 @@ use serde_json::json;
 use std::time::Duration;
 
 use crate::{
-    commands::flags::OutputArgs,
+    commands::flags::{CommandOutput, OutputArgs},
     error::Error,
     generate::Places,
     layout::{Cluster, loopback},
@@ -39,7 +39,7 @@ pub struct RemoveRegionArgs {
     /// The Region.
     region: Region,
     #[command(flatten)]
-    confirm: ConfirmArgs,
+    pub(super) confirm: ConfirmArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -57,7 +57,7 @@ pub(super) const REMOVE_EXAMPLES: &str = "Examples:
   meridian local remove-region sa-east-1 && meridian local add-region sa-east-1     recreates it empty";
 
 /// Runs `local add-region`.
-pub(super) async fn add(args: &AddRegionArgs) -> Result<(), Error> {
+pub(super) async fn add(args: &AddRegionArgs) -> Result<CommandOutput, Error> {
     let dir = args.output.data_dir()?;
     let cluster = Cluster::open(&dir)?;
     let first = cluster
@@ -96,21 +96,19 @@ pub(super) async fn add(args: &AddRegionArgs) -> Result<(), Error> {
         "{} was added: {serves}, and it votes with the others",
         plan.name
     );
-    args.output.print(
+    Ok(args.output.reply(
         &text,
         json!({ "region": plan.name, "role": role, "endpoint": endpoint, "nodes": nodes }),
-    );
-    Ok(())
+    ))
 }
 
 /// Runs `local remove-region`.
-pub(super) async fn remove(args: &RemoveRegionArgs) -> Result<(), Error> {
+pub(super) async fn remove(args: &RemoveRegionArgs) -> Result<CommandOutput, Error> {
     let dir = args.output.data_dir()?;
     turn_out(&dir, &args.region, &args.confirm).await?;
     let text = format!(
         "{} is removed; its nodes have stopped and its data is deleted",
         args.region
     );
-    args.output.print(&text, json!({ "removed": args.region }));
-    Ok(())
+    Ok(args.output.reply(&text, json!({ "removed": args.region })))
 }

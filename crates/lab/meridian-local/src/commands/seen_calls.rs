@@ -9,7 +9,11 @@ use kms_types::Timestamp;
 use serde_json::json;
 
 use crate::{
-    commands::flags::OutputArgs, control, error::Error, protocol::Request, seen_calls::SeenCall,
+    commands::flags::{CommandOutput, OutputArgs},
+    control,
+    error::Error,
+    protocol::Request,
+    seen_calls::SeenCall,
 };
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -32,17 +36,16 @@ pub struct CallsArgs {
     output: OutputArgs,
 }
 
-pub(super) async fn run(args: &CallsArgs) -> Result<(), Error> {
+pub(super) async fn run(args: &CallsArgs) -> Result<CommandOutput, Error> {
     let dir = args.output.data_dir()?;
     if args.clear {
         control::request(&dir, &Request::ClearCalls).await?;
-        args.output.print("cleared", json!({ "calls": [] }));
-        return Ok(());
+        return Ok(args.output.reply("cleared", json!({ "calls": [] })));
     }
     let calls = control::calls(&dir, args.after).await?;
-    args.output
-        .print(table(&calls).trim_end(), json!({ "calls": calls }));
-    Ok(())
+    Ok(args
+        .output
+        .reply(table(&calls).trim_end(), json!({ "calls": calls })))
 }
 
 fn table(calls: &[SeenCall]) -> String {

@@ -185,7 +185,7 @@ pub(super) fn hosts(args: &HostsArgs) -> Result<(), Error> {
         }
         false => marked.collect::<Vec<_>>().join("\n"),
     };
-    args.output.print(&text, json!({ "hosts": lines }));
+    args.output.reply(&text, json!({ "hosts": lines })).print();
     Ok(())
 }
 

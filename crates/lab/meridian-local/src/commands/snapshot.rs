@@ -5,7 +5,7 @@ use kms_admin::confirm::{ConfirmArgs, Cost};
 use serde_json::json;
 
 use crate::{
-    commands::flags::OutputArgs,
+    commands::flags::{CommandOutput, OutputArgs},
     control,
     error::Error,
     layout::Cluster,
@@ -31,27 +31,22 @@ pub struct SnapshotArgs {
 #[derive(Debug, Args)]
 pub struct ResetArgs {
     #[command(flatten)]
-    confirm: ConfirmArgs,
+    pub(super) confirm: ConfirmArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-pub(super) async fn save(args: &SnapshotArgs) -> Result<(), Error> {
+pub(super) async fn save(args: &SnapshotArgs) -> Result<CommandOutput, Error> {
     let dir = args.output.data_dir()?;
     let reply = match Cluster::open(&dir)?.serving.emulates {
         true => control::request(&dir, &Request::SaveEmulation).await?,
         false => snapshot::save(&dir).await.map(|()| Reply::Done)?,
     };
-    print(
-        &args.output,
-        "saved",
-        "saved; `meridian local reset` returns to this state",
-        reply,
-    );
-    Ok(())
+    let text = "saved; `meridian local reset` returns to this state";
+    Ok(describe(&args.output, "saved", text, reply))
 }
 
-pub(super) async fn reset(args: &ResetArgs) -> Result<(), Error> {
+pub(super) async fn reset(args: &ResetArgs) -> Result<CommandOutput, Error> {
     let dir = args.output.dir.dir_to_destroy()?;
     args.confirm.of_or_assumed(&Cost {
         losses: vec!["every key and every change since the snapshot is discarded".to_owned()],
@@ -61,16 +56,20 @@ pub(super) async fn reset(args: &ResetArgs) -> Result<(), Error> {
         true => control::request(&dir, &Request::ResetEmulation).await?,
         false => snapshot::reset(&dir).await.map(|()| Reply::Done)?,
     };
-    print(&args.output, "reset", "reset to the snapshot", reply);
-    Ok(())
+    Ok(describe(
+        &args.output,
+        "reset",
+        "reset to the snapshot",
+        reply,
+    ))
 }
 
-fn print(output: &OutputArgs, field: &str, text: &str, reply: Reply) {
+fn describe(output: &OutputArgs, field: &str, text: &str, reply: Reply) -> CommandOutput {
     match reply {
-        Reply::Warned { message } => output.print(
+        Reply::Warned { message } => output.reply(
             &format!("{text}\nwarning: {message}"),
             json!({ field: true, "warnings": [message] }),
         ),
-        _ => output.print(text, json!({ field: true })),
+        _ => output.reply(text, json!({ field: true })),
     }
 }

@@ -1,10 +1,12 @@
 //! `meridian local status`.
 
 use clap::Args;
-use kms_os::say;
 
 use crate::{
-    commands::{flags::DirArgs, status_text},
+    commands::{
+        flags::{CommandOutput, OutputArgs},
+        status_text,
+    },
     control,
     error::Error,
     status::collect,
@@ -14,24 +16,12 @@ use crate::{
 #[derive(Debug, Args)]
 pub struct StatusArgs {
     #[command(flatten)]
-    dir: DirArgs,
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
+    output: OutputArgs,
 }
 
-/// Prints the status.
-pub(super) async fn run(args: &StatusArgs) -> Result<(), Error> {
-    let dir = args.dir.data_dir()?;
-    let report = control::report(&dir).await?;
-    let status = collect(&dir, &report).await?;
-    if args.json {
-        say!(
-            "{}",
-            serde_json::to_string_pretty(&status).unwrap_or_default()
-        );
-    } else {
-        say!("{}", status_text::render(&status).trim_end());
-    }
-    Ok(())
+pub(super) async fn run(args: &StatusArgs) -> Result<CommandOutput, Error> {
+    let dir = args.output.data_dir()?;
+    let status = collect(&dir, &control::report(&dir).await?).await?;
+    let text = status_text::render(&status);
+    Ok(args.output.reply(text.trim_end(), &status))
 }

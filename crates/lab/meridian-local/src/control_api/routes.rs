@@ -133,7 +133,6 @@ pub(super) fn command(
 impl Route<'_> {
     fn arguments(&self, mut fields: Map<String, Value>) -> Result<Vec<String>, Rejection> {
         let mut words: Vec<String> = self.words.iter().map(ToString::to_string).collect();
-        words.push("--json".to_owned());
         for flag in self.flags {
             let name = &flag.replace('-', "_");
             let flag = format!("--{flag}");
@@ -251,14 +250,14 @@ mod tests {
             "/v1/faults",
             r#"{"fault":"kill","target":"--data-dir=/other"}"#,
         );
-        assert_eq!(words.unwrap(), "local kill --json -- --data-dir=/other");
+        assert_eq!(words.unwrap(), "local kill -- --data-dir=/other");
         let words = post(
             "/v1/faults",
             r#"{"fault":"fail-calls","error":"--help","operation":["A","B"]}"#,
         );
         assert_eq!(
             words.unwrap(),
-            "local fail-calls --json --error=--help --operation=A,B --"
+            "local fail-calls --error=--help --operation=A,B --"
         );
         for body in [
             r#"{"fault":"down"}"#,

@@ -8,8 +8,10 @@ use kms_admin::{
 use kms_os::table::escape_text;
 use kms_types::Region;
 
-use super::print_change;
-use crate::{failure::Failure, operate::target::Target};
+use crate::{
+    failure::Failure,
+    operate::{print_summary, target::Target},
+};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region accept-iam-loss --in us-east-1
@@ -45,6 +47,6 @@ pub(super) async fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
     let reply = leader
         .accept_iam_loss(AcceptIamLossRequest { changes })
         .await?;
-    print_change(&reply, args.json);
+    print_summary(&reply.summary, args.json);
     Ok(())
 }

@@ -3,8 +3,10 @@
 use clap::Args;
 use kms_types::Region;
 
-use super::print_change;
-use crate::{failure::Failure, operate::target::Target};
+use crate::{
+    failure::Failure,
+    operate::{print_summary, target::Target},
+};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region acknowledge --in eu-west-1
@@ -27,6 +29,6 @@ pub struct AcknowledgeArgs {
 pub(super) async fn run(args: &AcknowledgeArgs) -> Result<(), Failure> {
     let mut leader = args.access.open()?.leader(Some(&args.region)).await?;
     let reply = leader.acknowledge_alarms(Default::default()).await?;
-    print_change(&reply, args.json);
+    print_summary(&reply.summary, args.json);
     Ok(())
 }

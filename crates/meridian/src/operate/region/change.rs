@@ -2,23 +2,21 @@
 //! are, and who is not spoken to.
 
 use clap::Args;
-use kms_admin::{
-    access::{Access, Contact},
-    admin_messages::{self as messages, cost_request::Command},
-    confirm::ConfirmArgs,
-    node_file::Role,
-};
+use kms_admin::{access::Access, admin_messages as messages, confirm::ConfirmArgs};
 use kms_os::{error::io_error, file::write_output, say};
+use kms_procedures::{
+    Remainder,
+    regions::{Admission, RegionChange, prepare::PreparedRegion},
+};
 use kms_types::Region;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
-use super::{prepare::PreparedRegion, print_change};
 use crate::{
     failure::Failure,
     operate::{
         forecast::{After, print_outlook},
-        secrets::Exposures,
+        notify, print_report, print_summary,
         target::Target,
     },
 };
@@ -60,6 +58,8 @@ pub struct LinkArgs {
     /// The cluster address of one of its nodes. May be repeated.
     #[arg(long = "node", value_name = "HOST:PORT", required = true)]
     nodes: Vec<String>,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
     #[command(flatten)]
     asked: AskedArgs,
 }
@@ -114,47 +114,18 @@ pub(super) struct AskedArgs {
 }
 
 impl AskedArgs {
-    /// The first Region but the changed one, unless another is named.
-    fn region(&self, access: &Access, changed: &Region) -> Option<Region> {
-        let mut regions = access.regions().map(|(region, _)| region);
-        let other = regions.find(|region| *region != changed);
-        self.proposer.clone().or_else(|| other.cloned())
+    fn change<'a>(&'a self, access: &'a Access) -> RegionChange<'a> {
+        let proposer = self.proposer.as_ref();
+        RegionChange { access, proposer }
     }
 }
 
 /// Runs `region invite`.
 pub(super) async fn invite(args: &InviteArgs) -> Result<(), Failure> {
-    let PreparedRegion {
-        region,
-        role,
-        incarnation,
-        verifying_key,
-    } = PreparedRegion::read(&args.prepared)?;
-    let is_witness = role == "witness";
+    let prepared = PreparedRegion::read(&args.prepared)?;
     let access = args.asked.access.open()?;
-    let mut leader = access
-        .leader(args.asked.region(&access, &region).as_ref())
-        .await?;
-    let request = messages::RegionInviteRequest {
-        stays_primary: false,
-        region: region.to_string(),
-        role,
-        incarnation: incarnation.to_string(),
-        verifying_key,
-        nodes: args.nodes.clone(),
-        // Signed by the client.
-        order: None,
-        ..messages::RegionInviteRequest::default()
-    };
-    let reply = leader.region_invite(request).await?;
-    access.remember(Contact {
-        role: match is_witness {
-            true => Role::Witness,
-            false => Role::Data,
-        },
-        nodes: args.nodes.clone(),
-        region,
-    })?;
+    let change = args.asked.change(&access);
+    let Admission { reply, remainders } = change.invite(&prepared, &args.nodes).await?;
     if let Some(path) = &args.output {
         write_invitation(path, &reply.invitation)?;
     }
@@ -166,7 +137,7 @@ pub(super) async fn invite(args: &InviteArgs) -> Result<(), Failure> {
         Some(path) => say!("{}; it is in `{}`", reply.summary, path.display()),
         None => say!("{}\n{}", reply.summary, reply.invitation),
     });
-    Ok(())
+    Ok(Remainder::conclude(&remainders)?)
 }
 
 /// Writes an invitation durably. It is no secret, and repeating the command writes it again.
@@ -178,65 +149,26 @@ pub(super) fn write_invitation(path: &Path, invitation: &str) -> Result<(), Fail
 /// Runs `region link`.
 pub(super) async fn link(args: &LinkArgs) -> Result<(), Failure> {
     let access = args.asked.access.open()?;
-    let mut leader = access
-        .leader(args.asked.region(&access, &args.region).as_ref())
-        .await?;
-    let request = messages::RegionLinkRequest {
-        region: args.region.to_string(),
-        nodes: args.nodes.clone(),
-        // Signed by the client.
-        order: None,
-    };
-    let reply = leader.region_link(request).await?;
-    let known = access.regions().find(|(region, _)| **region == args.region);
-    access.remember(Contact {
-        region: args.region.clone(),
-        role: known.map_or(Role::Data, |(_, role)| role),
-        nodes: args.nodes.clone(),
-    })?;
-    print_change(&reply, args.asked.json);
-    Ok(())
+    let change = args.asked.change(&access);
+    let link = change.link(&args.region, &args.nodes, &args.confirm);
+    print_report(link.await?, args.asked.json)
 }
 
 /// Runs `region remove`.
 pub(super) async fn remove(args: &RemoveArgs) -> Result<(), Failure> {
     let access = args.asked.access.open()?;
-    let mut leader = access
-        .leader(args.asked.region(&access, &args.region).as_ref())
-        .await?;
-    let mut request = messages::RegionRemoveRequest {
-        region: args.region.to_string(),
-        unsafe_without_majority: args.unsafe_removal,
-        ..messages::RegionRemoveRequest::default()
-    };
-    let command = Command::RegionRemove(request.clone());
-    request.confirmation = args
-        .confirm
-        .of_command(&mut leader, command.clone())
-        .await?;
-    let views = access.views().await.unwrap_or_default();
-    if let Some(view) = views.iter().find(|it| it.region == args.region.as_str()) {
-        view.identity.warn_before_removal();
-    }
-    // A report is permanent, so it waits for a removal that the Region will not refuse.
-    let command = Some(command);
-    let cost = leader.cost(messages::CostRequest { command }).await;
-    if !cost.is_ok_and(|cost| !cost.losses.is_empty() && cost.name != request.confirmation) {
-        Exposures::keep_theft_of(&access, &args.region).await;
-    }
-    let reply = leader.region_remove(request).await?;
-    print_change(&reply, args.asked.json);
+    let change = args.asked.change(&access);
+    let removal = change.remove(&args.region, args.unsafe_removal, &args.confirm, notify);
+    let result = print_report(removal.await?, args.asked.json);
     print_outlook(access, After::Removal(&args.region)).await;
-    Ok(())
+    result
 }
 
 /// Runs `region withdraw`.
 pub(super) async fn withdraw(args: &WithdrawArgs) -> Result<(), Failure> {
     let access = args.asked.access.open()?;
-    let mut leader = access.leader(args.asked.proposer.as_ref()).await?;
-    // Signed by the client.
-    let request = messages::RegionWithdrawRequest { order: None };
-    print_change(&leader.region_withdraw(request).await?, args.asked.json);
+    let summary = args.asked.change(&access).withdraw().await?;
+    print_summary(&summary, args.asked.json);
     Ok(())
 }
 
@@ -253,6 +185,6 @@ pub(super) async fn isolate(args: &IsolateArgs, isolated: bool) -> Result<(), Fa
         region: args.region.to_string(),
         isolated,
     };
-    print_change(&leader.region_isolate(request).await?, args.json);
+    print_summary(&leader.region_isolate(request).await?.summary, args.json);
     Ok(())
 }

@@ -43,7 +43,7 @@ async fn count(
     let mut left = 0;
     let mut total = 0;
     registers::for_each(node, None, |register, _| {
-        if register.phase != "destroyed" {
+        if registers::is_live(register) {
             total += 1;
             left += usize::from(is_left(register));
         }

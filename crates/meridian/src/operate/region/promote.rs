@@ -1,15 +1,13 @@
 //! `meridian region promote` and `meridian key promote`.
 
 use clap::Args;
-use kms_admin::{confirm::ConfirmArgs, operator::PromotedKey};
-use kms_os::{say, say_err};
+use kms_admin::confirm::ConfirmArgs;
+use kms_os::say;
 use kms_procedures::{
     Remainder,
-    promotion::{Promotion, PromotionReport, PromotionScope, check_allowed},
+    promotion::{Promotion, PromotionScope, check_allowed},
 };
 use kms_types::{KeyId, Region};
-use serde_json::json;
-use std::collections::BTreeMap;
 
 use super::{WHY_IT_TAKES_LONG, home_keys::HomeKeyArgs, keys_left::with_keys_left};
 use crate::{
@@ -20,9 +18,6 @@ use crate::{
         target::Target,
     },
 };
-
-/// A line for each key, up to so many.
-const MOST_LINES: usize = 20;
 
 /// Flags of `region promote`.
 #[derive(Debug, Args)]
@@ -111,75 +106,9 @@ async fn run(scope: PromotionScope, args: &HowArgs) -> Result<(), Failure> {
         }
         None => patiently(work, WHY_IT_TAKES_LONG).await?,
     };
-    let answer = json!({
-        "keys": report.keys,
-        "access_keys": report.access_keys,
-        "promoted_elsewhere": report.promoted_elsewhere,
-        "keys_elsewhere": report.keys_elsewhere,
-    });
-    say::answer(args.json, &answer, || print(&report));
-    for region in &report.silent {
-        say_err!(
-            "{region} does not respond, so its IAM changes were not checked. If any are lost, it \
-             names them in an alarm when it returns."
-        );
-    }
+    say::answer(args.json, &report, || say!("{report}"));
     if let Some(lost) = promotion.scope.lost() {
         print_outlook(promotion.access.clone(), After::Promotion { lost }).await;
     }
     Ok(Remainder::conclude(&report.remainders)?)
-}
-
-fn print(report: &PromotionReport) {
-    let identity_key = report.identity_key.map(|key| key.to_string());
-    print_keys(&report.keys, identity_key.as_ref());
-    for (region, keys) in &report.promoted_elsewhere {
-        say!("In {region}, for the keys without a replica in the chosen Region:");
-        print_keys(keys, identity_key.as_ref());
-    }
-    if !report.access_keys.is_empty() {
-        say!("{}", report.access_keys);
-    }
-}
-
-fn print_keys(keys: &[PromotedKey], identity_key: Option<&String>) {
-    match keys.len() {
-        0..=MOST_LINES => keys.iter().for_each(print_key),
-        _ => {
-            // Below feature level 8, a failback needs this id.
-            let identity = keys
-                .iter()
-                .filter(|it| it.promoted && Some(&it.key) == identity_key);
-            identity.for_each(print_key);
-            print_failures(keys);
-        }
-    }
-    say!(
-        "{} keys, {} promoted",
-        keys.len(),
-        keys.iter().filter(|key| key.promoted).count()
-    );
-}
-
-fn print_key(key: &PromotedKey) {
-    let verdict = match key.promoted {
-        true => "promoted",
-        false => "not promoted:",
-    };
-    let detail = key.detail.strip_prefix("promoted ").unwrap_or(&key.detail);
-    say!("{} {verdict} {detail}", key.key);
-}
-
-/// Thousands of keys fail for the same few reasons.
-fn print_failures(keys: &[PromotedKey]) {
-    let mut by_reason: BTreeMap<&str, Vec<&PromotedKey>> = BTreeMap::new();
-    for key in keys.iter().filter(|key| !key.promoted) {
-        by_reason.entry(&key.detail).or_default().push(key);
-    }
-    for (reason, keys) in by_reason {
-        if let [example, ..] = keys.as_slice() {
-            let count = keys.len();
-            say!("{count} not promoted, {} among them: {reason}", example.key);
-        }
-    }
 }

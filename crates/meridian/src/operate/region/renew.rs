@@ -2,14 +2,16 @@
 //! incarnation (docs/adr/0035-backups.md).
 
 use clap::Args;
-use kms_admin::{AdminClient, admin_messages as messages};
 use kms_os::say;
-use kms_procedures::registers::{self, identity_key};
+use kms_procedures::{
+    Remainder,
+    regions::{Admission, RegionChange, Renewal, prepare::PreparedRegion},
+};
 use kms_types::Region;
 use serde_json::json;
 use std::path::PathBuf;
 
-use super::{change::write_invitation, prepare::PreparedRegion};
+use super::change::write_invitation;
 use crate::{failure::Failure, operate::target::Target};
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -56,57 +58,20 @@ pub struct RenewArgs {
 
 /// Runs the command.
 pub(super) async fn run(args: &RenewArgs) -> Result<(), Failure> {
-    let PreparedRegion {
-        region,
-        role,
-        incarnation,
-        verifying_key,
-    } = PreparedRegion::read(&args.prepared)?;
-    let mut leader = args.access.open()?.leader(Some(&args.proposer)).await?;
-    if args.stays_primary && !args.accept_iam_loss && !args.without_majority {
-        check_identity_home(&mut leader, &region).await?;
-    }
-    let request = messages::RegionInviteRequest {
-        region: region.to_string(),
-        role,
-        incarnation: incarnation.to_string(),
-        verifying_key,
-        nodes: args.nodes.clone(),
-        renews: true,
-        stays_primary: args.stays_primary,
-        unsafe_without_majority: args.without_majority,
-        confirmation: args.confirm.clone().unwrap_or_default(),
-        // Signed by the client.
-        order: None,
+    let prepared = PreparedRegion::read(&args.prepared)?;
+    let change = RegionChange {
+        access: &args.access.open()?,
+        proposer: Some(&args.proposer),
     };
-    let reply = leader.region_invite(request).await?;
+    let renewal = Renewal {
+        confirmation: args.confirm.clone().unwrap_or_default(),
+        stays_primary: args.stays_primary,
+        accepts_iam_loss: args.accept_iam_loss,
+        is_unsafe: args.without_majority,
+    };
+    let Admission { reply, remainders } = change.renew(&prepared, &args.nodes, renewal).await?;
     write_invitation(&args.output, &reply.invitation)?;
     let answer = json!({ "summary": reply.summary, "invitation": args.output });
     say::answer(args.json, &answer, || say!("{}", reply.summary));
-    Ok(())
-}
-
-/// A restored home continues from its backup, and the other Regions give up their newer records.
-async fn check_identity_home(leader: &mut AdminClient, renewed: &Region) -> Result<(), Failure> {
-    let status = leader.status(messages::StatusRequest::default()).await?;
-    // Without the identity key this Region could not take over, but a third one might.
-    let mut peers = status.peer_regions.iter();
-    let has_third = peers.any(|peer| peer.role == "data" && peer.region != renewed.as_str());
-    let Some(key) = identity_key(&status).filter(|_| status.identity_ready || has_third) else {
-        return Ok(());
-    };
-    let register = registers::get(leader, key).await?;
-    match register.is_some_and(|it| it.primary == renewed.as_str()) {
-        true => Err(Failure::Description(format!(
-            "{renewed} is the identity home, so its restore would undo the IAM changes since its \
-             backup. Run `meridian key promote {key} --in {}` with --kit first, or pass \
-             --accept-iam-loss",
-            if status.identity_ready {
-                &status.region
-            } else {
-                "REGION"
-            }
-        ))),
-        false => Ok(()),
-    }
+    Ok(Remainder::conclude(&remainders)?)
 }

@@ -57,7 +57,7 @@ pub(super) async fn status(args: &StatusArgs) -> Result<(), Failure> {
             );
         }
         for region in &missing.unchecked_regions {
-            let why = Failure::UnlistedRegion(region.clone());
+            let why = kms_procedures::ProcedureError::UnlistedRegion(region.clone());
             say!("{region}\n  not checked: {why}");
         }
     });

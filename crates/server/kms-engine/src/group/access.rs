@@ -6,17 +6,22 @@
 //! them.
 
 use super::Group;
+use futures::future::join_all;
 use kms_crypto::KeyPin;
-use kms_raft::{LogId, NodeIncarnation};
-use kms_transport::{Found, MembersOpinion, Opinion};
+use kms_raft::{LogId, NodeIncarnation, Peer};
+use kms_transport::{CallError, Found, MembersOpinion, Opinion};
 use kms_types::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The members' lists that other nodes answered with, by who did.
 #[derive(Debug, Default)]
-pub(super) struct ReportedMembers(Mutex<BTreeMap<NodeId, MembersOpinion>>);
+pub(super) struct ReportedMembers {
+    lists: Mutex<BTreeMap<NodeId, MembersOpinion>>,
+    /// Those that were asked without a pin, so that their lists may be a thief's.
+    strangers: Mutex<BTreeSet<NodeId>>,
+}
 
 impl ReportedMembers {
     /// What a node answered to a call of this one.
@@ -24,20 +29,32 @@ impl ReportedMembers {
         if let Some(members) = &opinion.members
             && !members.keys.is_empty()
         {
-            self.0.lock().insert(by, members.clone());
+            self.lists.lock().insert(by, members.clone());
         }
     }
 
     /// Returns `true` if a list that is newer than `set_by` gives this node another incarnation.
     pub(super) fn supersede(&self, set_by: Option<LogId>, incarnation: NodeIncarnation) -> bool {
-        self.0.lock().values().any(|list| {
+        self.lists.lock().values().any(|list| {
             list.set_by > set_by && list.incarnation.is_some_and(|newer| newer != incarnation)
         })
     }
 
+    fn forget_strangers(&self) {
+        let strangers = std::mem::take(&mut *self.strangers.lock());
+        self.lists.lock().retain(|by, _| !strangers.contains(by));
+    }
+
+    /// Returns the node's key in the newest list, if that is newer than `own`.
+    pub(super) fn newer_key(&self, node: NodeId, own: Option<LogId>) -> Option<KeyPin> {
+        let lists = self.lists.lock();
+        let newest = lists.values().max_by_key(|list| list.set_by)?;
+        newest.keys.get(&node)?.filter(|_| newest.set_by > own)
+    }
+
     /// Whether a list that is newer than `own` has the node with this key.
     fn vouch_for(&self, node: NodeId, key: &KeyPin, own: Option<LogId>) -> bool {
-        let lists = self.0.lock();
+        let lists = self.lists.lock();
         // Nobody speaks for itself: a node that was removed would. Except the only one there is.
         let is_only = lists.keys().all(|by| *by == node);
         lists
@@ -54,7 +71,52 @@ fn fits(pin: &Option<KeyPin>, key: &KeyPin) -> bool {
     pin.is_none_or(|pin| pin == *key)
 }
 
+/// Returns `true` if this node and the `others` that have not `failed` are a majority. One of those
+/// then knows the next membership, so that no stranger has to be believed.
+fn knows_a_majority(others: usize, failed: usize) -> bool {
+    (others - failed + 1) * 2 > others + 1
+}
+
 impl Group {
+    /// Asks some of the `others` for their opinion. One with another key is asked again under the
+    /// key that the known members report. A node that was away while most members were replaced has
+    /// only their certificates' names to go by.
+    pub(super) async fn ask_members<F: Future<Output = Result<Opinion, CallError>>>(
+        &self,
+        asked: Vec<(NodeId, Peer)>,
+        others: &BTreeSet<NodeId>,
+        ask: impl Fn(NodeId, Peer) -> F,
+    ) -> Vec<(NodeId, Result<Opinion, CallError>)> {
+        let mut calls = Vec::new();
+        for (node, peer) in &asked {
+            calls.push(ask(*node, peer.clone()));
+        }
+        let mut answers = join_all(calls).await;
+        let has_failed = |it: &&Result<_, _>| !matches!(it, Ok(_) | Err(CallError::NotAMember(_)));
+        let mut unasked_strangers = &*self.reported.strangers.lock() & others;
+        unasked_strangers.retain(|node| asked.iter().all(|it| it.0 != *node));
+        let failed = answers.iter().filter(has_failed).count() + unasked_strangers.len();
+        let has_majority = knows_a_majority(others.len(), failed);
+        if has_majority {
+            self.reported.forget_strangers();
+        }
+        let own = self.core.own_membership().and_then(|it| it.set_by);
+        for ((node, peer), answer) in asked.iter().zip(&mut answers) {
+            if !matches!(answer, Err(CallError::OtherKey)) {
+                continue;
+            }
+            let mut peer = peer.clone();
+            peer.key = self.reported.newer_key(*node, own).filter(|_| has_majority);
+            if !has_majority {
+                self.reported.strangers.lock().insert(*node);
+            } else if peer.key.is_none() {
+                continue;
+            }
+            *answer = ask(*node, peer).await;
+        }
+        asked.into_iter().map(|it| it.0).zip(answers).collect()
+    }
+
     /// Returns `true` while this node's membership is from before its leader became a voter. A node
     /// that was emptied and added again may find itself as the only voter there.
     pub(super) fn has_outdated_membership(&self) -> bool {
@@ -95,7 +157,7 @@ impl Group {
         let is_replaying =
             || newest.voter_ids().eq([self.node()]) && self.has_outdated_membership();
         let is_blank = (newest.nodes().next().is_none() || is_replaying())
-            && self.reported.0.lock().is_empty();
+            && self.reported.lists.lock().is_empty();
         if is_member || is_blank || self.reported.vouch_for(node, key, *newest.log_id()) {
             return Ok(());
         }
@@ -154,6 +216,27 @@ mod tests {
             !heard.vouch_for(5, &key(5), at(9)),
             "the own list is as new"
         );
+    }
+
+    #[test]
+    fn a_member_is_called_under_the_key_in_the_newest_list() {
+        let heard = ReportedMembers::default();
+        heard.note(1, &list(5, &[1, 2, 4]));
+        heard.note(2, &list(9, &[1, 2, 5]));
+        assert_eq!(heard.newer_key(5, at(3)), Some(key(5)));
+        assert_eq!(heard.newer_key(4, at(3)), None);
+        assert_eq!(heard.newer_key(5, at(9)), None);
+        heard.strangers.lock().insert(2);
+        heard.forget_strangers();
+        assert!(!heard.vouch_for(5, &key(5), at(3)) && heard.vouch_for(4, &key(4), at(3)));
+    }
+
+    #[test]
+    fn a_stranger_is_asked_only_without_a_majority_of_known_members() {
+        for (others, most_failed) in [(1, 0), (2, 1), (3, 1), (4, 2)] {
+            assert!(knows_a_majority(others, most_failed));
+            assert!(!knows_a_majority(others, most_failed + 1));
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use super::{ChangeError, Group};
 use futures::future::join_all;
 use kms_crypto::KeyPin;
 use kms_raft::Peer;
+use kms_transport::CallError;
 use kms_types::NodeId;
 use openraft::ChangeMembers;
 use std::{collections::BTreeMap, time::Duration};
@@ -133,8 +134,21 @@ impl Group {
             return Ok(None);
         }
         loop {
-            let why = match self.core.client.key(node, peer, KEY_TIMEOUT).await {
+            let client = &self.core.client;
+            let why = match client.certified_key(node, peer, KEY_TIMEOUT).await {
                 Ok(key) => return Ok(Some(key)),
+                // A thief can certify any key with an issuer, as a member renews its own.
+                Err(CallError::OtherKey) => match client.key(node, peer, KEY_TIMEOUT).await {
+                    Ok(key) if self.applied().state.is_former_node(&key) => return Ok(Some(key)),
+                    Ok(_) => {
+                        return Err(ChangeError::Refused(format!(
+                            "the node at `{}` has a new key with a certificate from an issuer. If \
+                             it is yours, run `meridian cert renew` for its certificate",
+                            peer.cluster
+                        )));
+                    }
+                    Err(error) => error.to_string(),
+                },
                 Err(error) => error.to_string(),
             };
             if Instant::now() >= deadline {

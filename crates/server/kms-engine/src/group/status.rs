@@ -50,6 +50,7 @@ fn members(metrics: &RaftMetrics<TypeConfig>) -> Vec<Member> {
         cluster: peer.cluster.clone(),
         api: peer.api.clone(),
         voter: membership.voter_ids().any(|voter| voter == *id),
+        key: peer.key.map(|key| key.to_string()),
         matched_index: matched_index(metrics, *id),
         last_heard_ms: last_heard_ms(metrics, *id),
     };

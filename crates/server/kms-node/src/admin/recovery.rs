@@ -13,6 +13,8 @@ use super::{Admin, Reply, aside, audited::Answer, deployment::refused, done, rec
 use crate::{audit::backups::is_predecessor, backup::test_ciphertext};
 
 const MAX_CIPHERTEXTS: usize = 1_000;
+/// Regions hear each other every second.
+const SILENT_MS: u64 = 3_000;
 
 impl Answer for pb::RescueKeyReply {}
 
@@ -78,6 +80,21 @@ impl Admin {
         let secrets: Vec<_> = decode(&encoded).map_err(|_| refused(OrderError::Other))?;
         let restored = self.access_keys.restore_secrets(&secrets).await;
         done(restored.map_err(|why| AdminError::Unavailable(why.into()))?)
+    }
+
+    /// An operator alone must not be able to delete users.
+    pub(super) async fn take_revocations(
+        &self,
+        request: pb::RepeatRevocationsRequest,
+    ) -> Reply<pb::ChangeReply> {
+        let state = self.linearizable_state().await?;
+        let digest = kms_crypto::sha256(&[&request.changes]);
+        let action = OrderedAction::RepeatRevocations { digest };
+        self.check_offline_order(&state, request.order, &action)?;
+        let (from, changes) = decode(&request.changes).map_err(|_| refused(OrderError::Other))?;
+        self.change(Command::RepeatRevocations { from, changes })
+            .await?;
+        done("the lost revocations are repeated".to_owned())
     }
 
     /// An operator alone must not be able to add to the audit log, or to excuse lost records.
@@ -152,9 +169,13 @@ impl Admin {
         }
         let state = self.linearizable_state().await?;
         if !state.has_vote() {
-            return Ok(vec![
-                "it is still reading the other Regions' records".into(),
-            ]);
+            let mut why = "it is still reading the other Regions' records".to_owned();
+            for (region, peer) in self.region.peers().iter() {
+                if peer.last_heard_ms.is_none_or(|ms| ms > SILENT_MS) {
+                    why += &format!("; {region} does not respond: start it, or recover it too");
+                }
+            }
+            return Ok(vec![why]);
         }
         let keys = self.access_keys.clone();
         aside(move || {

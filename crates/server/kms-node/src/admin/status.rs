@@ -4,16 +4,31 @@ use kms_admin::admin_messages as pb;
 use kms_crypto::RecipientId;
 use kms_engine::signing_keys;
 use kms_types::KeyState;
-use tokio::time::Instant;
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
 
 use super::{Admin, Reply, clock, domain_keys, hash, millis, regions};
 use crate::{
     config::Role,
     keys::{access_keys, restricted_keys::RestrictedKeys},
-    telemetry::task_alarms,
+    telemetry::{alarm_count::AlarmCount, task_alarms},
 };
 
+const COUNT_INTERVAL: Duration = Duration::from_secs(15);
+
 impl Admin {
+    pub(crate) async fn count_alarms(self: Arc<Self>, count: Arc<AlarmCount>) {
+        loop {
+            let status = self.node_status(pb::StatusRequest::default()).await;
+            // A status that cannot be made is an alarm in itself.
+            count.set(status.map_or(1, |status| {
+                let of_peers = status.peer_regions.iter().map(|peer| peer.alarms.len());
+                status.alarms.len() + of_peers.sum::<usize>()
+            }));
+            sleep(COUNT_INTERVAL).await;
+        }
+    }
+
     pub(super) async fn node_status(&self, request: pb::StatusRequest) -> Reply<pb::NodeStatus> {
         let state = self.group.applied().state.clone();
         let (key_count, multi_region_key_count) = state.key_counts();
@@ -74,6 +89,9 @@ impl Admin {
                 .map(|(home, _)| home.to_string())
                 .unwrap_or_default(),
             identity_sequence: state.identity().position().sequence,
+            own_api: (self.config.members.iter())
+                .find(|member| member.id == self.config.node)
+                .map(|member| member.api.clone()),
             identity_lag: identity.map(|identity| identity.lag),
             identity_lost_changes: state.describe_undone_identities(),
             identity_unconfirmed: state.unconfirmed_identity_changes(),
@@ -102,6 +120,7 @@ impl Admin {
                     .collect(),
             ),
             root_key_tokens: self.root_tokens.holding(),
+            is_locked: !self.access_keys.keyring.opens(&state),
             own_root_key: domain_keys::own_root_key(&self.access_keys.keyring),
             signing_keys: domain_keys::signing_keys(&self.access_keys.keyring),
             known_signing_key: state

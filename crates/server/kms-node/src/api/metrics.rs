@@ -12,12 +12,13 @@ use crate::{
         root_tokens::RootTokens,
     },
     region::metrics::RegionMetrics,
-    telemetry::metrics::Page,
+    telemetry::{alarm_count::AlarmCount, metrics::Page},
 };
 
 /// The sources of metrics that the API does not use otherwise.
 pub(crate) struct Metrics {
     pub(crate) region: RegionMetrics,
+    pub(crate) alarms: Arc<AlarmCount>,
     pub(crate) audit_scrub: Arc<AuditScrub>,
     pub(crate) space: Arc<Space>,
     pub(crate) covered: Arc<Covered>,
@@ -33,6 +34,7 @@ impl Metrics {
         let group = &self.region.group;
         let state = group.applied().state.clone();
         self.region.write_metrics(&mut page, &state);
+        self.alarms.write_metrics(&mut page);
         self.space.write_metrics(&mut page);
         self.root_tokens.write_metrics(&mut page);
         self.certificates.write_metrics(&mut page);

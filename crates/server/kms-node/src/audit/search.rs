@@ -8,6 +8,7 @@ use kms_state::State;
 use kms_types::NodeId;
 use serde::{Serialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, time::Duration};
+use tokio::time::timeout;
 
 use kms_engine::group::Group;
 
@@ -15,6 +16,8 @@ use kms_engine::group::Group;
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node copies its new records every second.
 const COPY_WAIT: Duration = Duration::from_secs(3);
+/// A leader hears a running member more often.
+const SILENCE: Duration = Duration::from_millis(1_500);
 const COPY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns `true` if this Region had an earlier incarnation, whose records it lacks.
@@ -61,43 +64,53 @@ pub(crate) async fn search_region(group: &Group, question: &Question) -> Found {
     found
 }
 
-/// Waits until another member has a copy of the log of `node`, as far as that goes now. Without a
-/// copy, queries would not know after its removal that it had a log. A node that does not respond
-/// ends the wait, and one that lies must not prolong it.
-pub(crate) async fn until_copied(group: &Group, node: NodeId) {
+/// Returns `true` once another member has a copy of the log of `node`, as far as that goes now.
+/// Without a copy, queries would not know after its removal that it had a log. A node that is down
+/// has nothing to copy, and one that lies must not prolong the wait.
+pub(crate) async fn until_copied(group: &Group, node: NodeId) -> bool {
     let page = Page {
         limit: 1,
         before: None,
     };
     let question = Question::Events(Filter::default(), page);
-    let copied = async {
-        let own = search_node(group, node, &question).await.ok()?;
-        let Coverage {
-            until_s, holdings, ..
-        } = own.coverage();
-        let id = Some(holdings.as_ref()?.own.clone());
-        let question = question.to_copies_of(&CopiedLog { node, id });
-        let holders = Vec::from_iter(group.member_ids().into_iter().filter(|it| *it != node));
-        let copy_at = |holder: NodeId| {
-            let question = &question;
-            Box::pin(async move {
-                loop {
-                    let copy = search_node(group, holder, question).await;
-                    if copy.is_ok_and(|copy| copy.coverage().until_s >= *until_s) {
-                        return;
-                    }
-                    tokio::time::sleep(COPY_PAUSE).await;
-                }
-            })
-        };
-        if until_s.is_some() && !holders.is_empty() {
-            select_all(holders.into_iter().map(copy_at)).await;
-        }
-        Some(())
+    let heard = || {
+        let mut members = group.status().members.into_iter();
+        let heard = members.find(|it| it.node == node)?.last_heard_ms;
+        heard.map(Duration::from_millis)
     };
-    if tokio::time::timeout(COPY_WAIT, copied).await.is_err() {
-        tracing::warn!(node, "the newest audit records of this node have no copy");
-    }
+    let is_running = || node == group.node() || heard().is_some_and(|ago| ago < SILENCE);
+    let own = match timeout(COPY_WAIT, search_node(group, node, &question)).await {
+        Ok(Ok(own)) => own,
+        Err(_) => return !is_running(),
+        Ok(Err(_)) => {
+            // It may have died just now, and must be heard again to count as running.
+            let ago = heard().unwrap_or(SILENCE);
+            tokio::time::sleep(SILENCE.saturating_sub(ago)).await;
+            return !is_running();
+        }
+    };
+    let Coverage {
+        until_s, holdings, ..
+    } = own.coverage();
+    let holders = Vec::from_iter(group.member_ids().into_iter().filter(|it| *it != node));
+    let (Some(holdings), Some(_), [_, ..]) = (holdings, until_s, &holders[..]) else {
+        return true;
+    };
+    let id = Some(holdings.own.clone());
+    let question = &question.to_copies_of(&CopiedLog { node, id });
+    let copy_at = |holder: NodeId| {
+        Box::pin(async move {
+            loop {
+                let copy = search_node(group, holder, question).await;
+                if copy.is_ok_and(|copy| copy.coverage().until_s >= *until_s) {
+                    return;
+                }
+                tokio::time::sleep(COPY_PAUSE).await;
+            }
+        })
+    };
+    let copies = select_all(holders.into_iter().map(copy_at));
+    timeout(COPY_WAIT, copies).await.is_ok()
 }
 
 async fn search_each(

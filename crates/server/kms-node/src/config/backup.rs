@@ -21,6 +21,10 @@ pub struct BackupConfig {
     /// leader do not count.
     #[serde(default = "two_days")]
     pub keep: NonZeroU32,
+    /// Accept a directory on the file system of `data_dir`, which is otherwise an alarm unless the
+    /// node listens on loopback. A lost disk then takes the backups with it.
+    #[serde(default)]
+    pub allow_same_disk: bool,
     /// The endpoint of an S3-compatible service, for example `https://minio.internal:9000`.
     #[serde(default)]
     pub s3_endpoint: Option<String>,
@@ -48,6 +52,7 @@ impl BackupConfig {
             recipients,
             every_s: hour(),
             keep: two_days(),
+            allow_same_disk: false,
             s3_endpoint: None,
             s3_region: None,
             aws: AwsEnvironment::default(),

@@ -106,8 +106,13 @@ impl Invitation {
         serde_json::from_str(&kms_os::file::read_text_file(path).map_err(io)?).map_err(damaged)
     }
 
-    /// Refuses an invitation of another Region, incarnation or key before anything is written.
-    pub fn check(&self, config: &NodeConfig, signing: VerifyingKey) -> Result<(), InvitationError> {
+    /// Refuses an invitation of another Region, incarnation or key before anything is written. A
+    /// node that only joins passes no key, because a rekey may have replaced it.
+    pub fn check(
+        &self,
+        config: &NodeConfig,
+        signing: Option<VerifyingKey>,
+    ) -> Result<(), InvitationError> {
         let foreign = |what| Err(InvitationError::Foreign(what));
         if self.deployment != config.deployment {
             return foreign("deployment");
@@ -123,7 +128,9 @@ impl Invitation {
                 foreign("incarnation")
             }
             Some(Voter { role, .. }) if *role != config.role.into() => foreign("role"),
-            Some(Voter { verifying_key, .. }) if *verifying_key != signing => {
+            Some(Voter { verifying_key, .. })
+                if signing.is_some_and(|key| key != *verifying_key) =>
+            {
                 foreign("signing key (`signing_key` in the configuration)")
             }
             Some(_) => Ok(()),

@@ -4,7 +4,7 @@
 use kms_admin::OperatorOrders;
 use kms_archive::{Archive, ArchiveError};
 use kms_audit::{AuditLog, AuditOptions, Copies, Memory, Retention, Search};
-use kms_crypto::{KeyPin, SigningKey};
+use kms_crypto::KeyPin;
 use kms_engine::{
     clock::{Clock, SkewedClock, SystemClock},
     disturbance::Disturbances,
@@ -54,7 +54,10 @@ use crate::{
         founding::Founding, peer_histories::PeerHistories, readiness::Readiness,
         rollback_check::RollbackCheck, startup_records::StartupRecords,
     },
-    telemetry::traces::{Exporter, Traces},
+    telemetry::{
+        task_alarms,
+        traces::{Exporter, Traces},
+    },
 };
 
 /// Messages of other Regions that may wait for the leader's machine; more are refused and resent by
@@ -147,7 +150,11 @@ impl Node {
         check_clock(&config, &state)?;
         // After both checks, so that a refused start records nothing.
         data_dir::record_mode(&config)?;
-        let invitation = read_invitation(&config, &state, &signing.newest())?;
+        let invitation = read_invitation(&config, &state)?;
+        let signing_key = Some(signing.newest().verifying());
+        let has_invited_key = invitation
+            .iter()
+            .all(|it| it.check(&config, signing_key).is_ok());
         let certificates =
             Certificates::new(&config, tls.clone(), operators.clone(), clock.clone());
         certificates.trust(&state);
@@ -191,7 +198,12 @@ impl Node {
             ready,
         );
         let node = Self {
-            founding: Arc::new(Founding::new(config.clone(), group.clone(), link.clone())),
+            founding: Arc::new(Founding::new(
+                config.clone(),
+                group.clone(),
+                link.clone(),
+                has_invited_key,
+            )),
             peer_histories: Arc::new(PeerHistories::new(group.clone(), link.clone(), rollback)),
             startup_records: Arc::new(startup_records),
             settings: Arc::new(settings),
@@ -408,7 +420,7 @@ fn open_traces(config: &NodeConfig) -> Option<(Traces, Exporter)> {
     let traces = config.traces.as_ref()?;
     let opened = Traces::open(traces, &config.region, config.node);
     opened
-        .inspect_err(|error| tracing::warn!(%error, "traces are not exported"))
+        .inspect_err(|error| task_alarms::never_started("export traces", error))
         .ok()
 }
 
@@ -463,18 +475,14 @@ fn dialer(config: &NodeConfig, tls: &CurrentTls) -> Dialer {
 }
 
 /// Needed for the first entry of the Region's life only.
-fn read_invitation(
-    config: &NodeConfig,
-    state: &State,
-    signing: &SigningKey,
-) -> Result<Option<Invitation>, NodeError> {
+fn read_invitation(config: &NodeConfig, state: &State) -> Result<Option<Invitation>, NodeError> {
     let Some(path) = &config.invitation else {
         return Ok(None);
     };
     match Invitation::read(path) {
         Ok(invitation) => {
             if !state.is_bootstrapped() {
-                invitation.check(config, signing.verifying())?;
+                invitation.check(config, None)?;
             }
             Ok(Some(invitation))
         }

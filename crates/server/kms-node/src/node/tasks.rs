@@ -34,10 +34,12 @@ use crate::{
         backups::AuditBackups, countersigned::Countersigning, feed::AuditFeed, files::AuditFiles,
         mirror::AuditMirror, outbox::AuditOutbox, service_events::AuditWriter,
     },
-    backup::ScheduledBackups,
+    backup::{ScheduledBackups, same_disk},
+    host::set_aside,
     keys::{access_keys::AccessKeys, credentials::ConfiguredCredentials, domain_keys::Rewrapping},
     rates::Rates,
     region::{directory_watch::DirectoryWatch, metrics::RegionMetrics},
+    telemetry::alarm_count::AlarmCount,
 };
 
 /// The tasks that run.
@@ -147,6 +149,10 @@ impl Node {
             incarnation: self.config.incarnation,
             regions,
         };
+        let admin = Arc::new(self.admin(region.handle.clone(), configured, access_keys.clone()));
+        let alarms = Arc::<AlarmCount>::default();
+        tasks.add_endless(admin.clone().count_alarms(alarms.clone()));
+        tasks.add_endless(same_disk::watch(Arc::new(self.config.clone())));
         let services = Services {
             elections: self.group.elections().clone(),
             raft: self.group.raft().clone(),
@@ -155,7 +161,7 @@ impl Node {
             node: Arc::new(self.group.clone()),
             tokens: Some(self.key_stores.clusters.clone()),
             region: self.peer_histories.clone(),
-            admin: Arc::new(self.admin(region.handle.clone(), configured, access_keys.clone())),
+            admin,
         };
         let end = ending.clone().cancelled_owned();
         tasks.add_fallible(async move {
@@ -220,9 +226,12 @@ impl Node {
             audit_files.run().await;
         });
         tasks.add_endless(self.audit_scrub.clone().run());
+        let data_dir = self.config.data_dir.clone();
+        let ready = self.readiness.subscribe();
+        tasks.add_endless(set_aside::run(data_dir, self.group.clone(), ready));
 
         // The API comes last: what calls need is running by now.
-        let service = Arc::new(self.service(region.handle, access_keys.configured.clone()));
+        let service = Arc::new(self.service(region.handle, access_keys.configured.clone(), alarms));
         let outbox = service.outbox.clone();
         let mirror = AuditMirror::new(
             self.audit.clone(),
@@ -425,8 +434,14 @@ impl Node {
         }
     }
 
-    fn service(&self, region: RegionHandle, configured: Arc<ConfiguredCredentials>) -> Service {
+    fn service(
+        &self,
+        region: RegionHandle,
+        configured: Arc<ConfiguredCredentials>,
+        alarms: Arc<AlarmCount>,
+    ) -> Service {
         let metrics = Metrics {
+            alarms,
             region: RegionMetrics {
                 group: self.group.clone(),
                 region,

@@ -29,6 +29,8 @@ pub(crate) struct Founding {
     config: NodeConfig,
     group: Group,
     link: Arc<TonicRegionLink>,
+    /// Whether any invitation names the node's signing key.
+    has_invited_key: bool,
     /// The last obstacle that was found. Each waiting request of an operator holds a receiver, so
     /// a request that has ended permits nothing.
     obstacle: watch::Sender<Option<Obstacle>>,
@@ -41,11 +43,17 @@ struct Obstacle {
 }
 
 impl Founding {
-    pub(crate) fn new(config: NodeConfig, group: Group, link: Arc<TonicRegionLink>) -> Self {
+    pub(crate) fn new(
+        config: NodeConfig,
+        group: Group,
+        link: Arc<TonicRegionLink>,
+        has_invited_key: bool,
+    ) -> Self {
         Self {
             config,
             group,
             link,
+            has_invited_key,
             obstacle: watch::Sender::default(),
         }
     }
@@ -100,6 +108,11 @@ impl Founding {
     }
 
     async fn find_obstacle(&self) -> Option<String> {
+        if !self.has_invited_key {
+            let why = "its invitation is for another signing key: correct `signing_key` in the \
+                configuration, and restart the node";
+            return Some(why.to_owned());
+        }
         let (peer, backup, member) = tokio::join!(
             self.ask_peers(),
             self.search_backups(),

@@ -14,6 +14,7 @@ const MIN_DURATION: Duration = Duration::from_secs(9);
 const FORGET_AFTER: Duration = Duration::from_secs(180);
 
 static FAILING: Mutex<BTreeMap<String, FailureStreak>> = Mutex::new(BTreeMap::new());
+static NEVER_STARTED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 struct FailureStreak {
     first: Instant,
@@ -54,6 +55,12 @@ pub(crate) fn raise(task: &str, error: &str) {
     failing().insert(task.to_owned(), streak);
 }
 
+/// Raises an alarm that lasts until the restart, for a task whose settings are invalid.
+pub(crate) fn never_started(task: &str, error: &impl Display) {
+    tracing::warn!(%error, "cannot {task}");
+    NEVER_STARTED.lock().push(format!("cannot {task}: {error}"));
+}
+
 /// Notes that a task has nothing left to do.
 pub(crate) fn clear(task: &str) {
     failing().remove(task);
@@ -65,6 +72,7 @@ pub(crate) fn current() -> Vec<String> {
         .iter()
         .filter(|(_, it)| it.count >= MIN_FAILURES && it.last - it.first >= MIN_DURATION)
         .map(|(task, it)| format!("cannot {task}: {}", it.error))
+        .chain(NEVER_STARTED.lock().clone())
         .chain(
             kms_os::net::unresolved_peers()
                 .into_iter()

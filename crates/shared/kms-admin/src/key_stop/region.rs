@@ -38,7 +38,7 @@ impl RegionContact {
         let mut queries = FuturesUnordered::new();
         for address in &self.nodes {
             queries.push(async move {
-                let client = AdminClient::connect(address, operator.identity()).await?;
+                let client = operator.dial(address).await?;
                 self.request(client, key, &[]).await
             });
         }

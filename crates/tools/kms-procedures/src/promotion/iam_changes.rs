@@ -11,18 +11,15 @@ use kms_admin::{
     deployment::DeploymentView,
 };
 use kms_state::Level;
-use kms_types::Region;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{CATCH_UP_PAUSE, PromotionScope};
+use super::{CATCH_UP_PAUSE, HEARD_MS, PromotionScope};
 use crate::{
     ProcedureError,
     registers::{awaits_repeats, identity_key, identity_position as position},
 };
 
-/// A Region that has sent no message for so long is silent.
-const HEARD_MS: u64 = 3_000;
 /// A node connects to the other Regions within this time after its start.
 const START_MS: u64 = 10_000;
 const STATUS_LIMIT: Duration = Duration::from_secs(2);
@@ -84,14 +81,6 @@ pub(super) async fn find(
             IamDecision::Behind(regions) => return Ok(regions),
         }
     }
-}
-
-/// Returns the data Regions, other than `lost`, that a new home does not hear.
-pub(super) fn silent_regions(home: &NodeStatus, lost: Option<&Region>) -> Vec<String> {
-    let is_lost = |peer: &PeerRegion| lost.is_some_and(|lost| lost.as_str() == peer.region);
-    let peers = home.peer_regions.iter();
-    let silent = peers.filter(|peer| peer.role == "data" && !is_lost(peer) && !is_heard(peer));
-    silent.map(|peer| peer.region.clone()).collect()
 }
 
 fn decide(candidate: &NodeStatus, others: &[NodeStatus], waited: Duration) -> IamDecision {

@@ -66,7 +66,7 @@ impl Plan {
             assessment.other_histories(&mut carry)?;
             match self.method {
                 Method::Recover => {
-                    assessment.shared_data();
+                    assessment.shared_data(&mut carry)?;
                     assessment.configuration();
                 }
                 Method::Restore { .. } => assessment.unmerged_regions(),
@@ -283,7 +283,7 @@ impl<'a> Assessment<'a> {
         }
     }
 
-    fn shared_data(&mut self) {
+    fn shared_data(&mut self, carry: &mut CarryOver) -> Result<(), RecoveryError> {
         let Rebuild {
             sources, registers, ..
         } = self.rebuild;
@@ -291,9 +291,18 @@ impl<'a> Assessment<'a> {
         self.findings
             .add_shared_keys(&self.lost.region, own, sources, registers);
         let Some((own, newest)) = own.zip(sources.newest_identity()) else {
-            return;
+            return Ok(());
         };
-        self.findings.add_undone_identities(own, newest);
+        if let Some(former) = self.own()
+            && (self.plan.can_change_identities() || self.plan.running_home().is_some())
+        {
+            let name = newest.identity_home().map(|it| it.0);
+            let mut homes = sources.states().filter(|it| it.is_identity_home());
+            let home = homes.find(|it| it.region() == name).unwrap_or(newest);
+            carry.revocations.add(&former.data, home, newest);
+        }
+        let repeated = carry.revocations.repeated_in(newest)?;
+        self.findings.add_undone_identities(own, newest, &repeated);
         let reporter = newest.region().map(Region::as_str);
         let confirming = self.plan.running.iter().filter(|it| {
             self.survey
@@ -304,6 +313,7 @@ impl<'a> Assessment<'a> {
         if known_home != reporter && !self.plan.directory.is_majority(confirming) {
             self.findings.add_reported_identities(own, newest);
         }
+        Ok(())
     }
 
     fn configuration(&mut self) {

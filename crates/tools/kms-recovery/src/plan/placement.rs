@@ -2,6 +2,7 @@
 
 use kms_admin::node_file::Member;
 use kms_os::net::with_port;
+use kms_procedures::kit::Kit;
 use kms_state::{Directory, RegionRole};
 use kms_types::Region;
 use std::collections::BTreeSet;
@@ -11,7 +12,6 @@ use crate::{
     directories::permitted_names,
     error::RecoveryError,
     findings::FindingKind,
-    kit::Kit,
     profile::split_address,
     request::{LostRegion, RecoveryRequest},
     restrictions::Restrictions,
@@ -22,7 +22,7 @@ impl Plan {
     /// Returns the addresses at which other Regions have reached a Region.
     pub(super) fn addresses(&self, region: &Region, kit: &Kit, survey: &Survey) -> Vec<String> {
         // Another history has other addresses.
-        let profiles = survey.known_profiles(&self.chosen, kit);
+        let profiles = survey.known_profiles(&self.chosen);
         let listed = kit
             .contacts
             .iter()
@@ -105,7 +105,7 @@ impl Plan {
             None if known.is_empty() => return Err(no_address()),
             None => (1..).zip(known).map(at).collect(),
         };
-        let mut profile = kit.profile(region, &self.sources(), &survey.profiles)?;
+        let mut profile = crate::kit::profile(kit, region, &self.sources(), &survey.profiles)?;
         request
             .backup_to
             .iter()
@@ -178,7 +178,8 @@ impl Plan {
             .iter()
             .map(|it| split_address(it).0.to_owned())
             .collect();
-        hosts.extend(kit.profiles.values().flat_map(|it| it.api_names.clone()));
+        let profiles = crate::kit::profiles(kit)?;
+        hosts.extend(profiles.values().flat_map(|it| it.api_names.clone()));
         let mut needs_wider = false;
         for RegionPlan {
             nodes,

@@ -139,6 +139,7 @@ pub(super) fn omitted(config: &NodeConfig) -> Vec<String> {
                                    recipients,
                                    every_s: _,
                                    keep: _,
+                                   allow_same_disk: _,
                                    s3_endpoint: _,
                                    s3_region: _,
                                    aws: _,

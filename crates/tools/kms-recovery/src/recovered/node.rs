@@ -43,7 +43,7 @@ impl<'a> RestoredNode<'a> {
             .map(Invitation::read)
             .transpose()?;
         if let Some(invitation) = &invitation {
-            invitation.check(config, verifying_key)?;
+            invitation.check(config, Some(verifying_key))?;
         }
         let voter = Voter {
             incarnation: config.incarnation,

@@ -27,9 +27,9 @@ pub(super) struct Starting<'a> {
 
 /// A node's membership by its own log.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct OwnMembership {
+pub(in crate::group) struct OwnMembership {
     /// The entry that set the members.
-    pub(super) set_by: Option<LogId>,
+    pub(in crate::group) set_by: Option<LogId>,
     /// The incarnation that the node has in it.
     pub(super) incarnation: NodeIncarnation,
 }

@@ -14,7 +14,6 @@
 mod judge;
 
 use super::{Group, GroupParts, READ_DEADLINE, rules};
-use futures::future::join_all;
 pub(super) use judge::Refusal;
 use judge::{OwnMembership, Starting, Verdict, Wait};
 use kms_raft::{Boot, NodeIncarnation, Peer, PeerNodePosition};
@@ -319,16 +318,17 @@ impl Admission {
         if position.last.is_some() && rules::may_start_unasked(&others) {
             return Verdict::Admitted(NodeIncarnation::default());
         }
-        let asked = others.iter().map(async |(node, peer)| {
-            let answer = core
+        let introduce = |node, peer: Peer| async move {
+            (core
                 .client
-                .introduce(*node, peer, position, OPINION_TIMEOUT)
-                .await;
-            (*node, answer)
-        });
+                .introduce(node, &peer, position, OPINION_TIMEOUT))
+            .await
+        };
         // Everybody is waited for, not a majority alone: the one that remembers more may be the
         // last to answer.
-        let answers = join_all(asked).await;
+        let asked = Vec::from_iter(others.clone());
+        let others = BTreeSet::from_iter(others.into_keys());
+        let answers = self.group.ask_members(asked, &others, introduce).await;
         let refusals = answers
             .iter()
             .filter_map(|(node, answer)| Some((*node, answer.as_ref().err()?)));
@@ -354,7 +354,7 @@ impl Admission {
             position: &position,
             membership: core.own_membership(),
             voters,
-            asked: others.into_keys().collect(),
+            asked: others,
             knows: core.release.knows,
         }
         .judge(&opinions)
@@ -441,24 +441,19 @@ impl Admission {
                 .get(node)
                 .is_some_and(|last| last.position == position && last.at.elapsed() < repeat_every)
         };
+        let others = BTreeSet::from_iter(members.keys().copied());
         let due: Vec<(NodeId, Peer)> = members
             .into_iter()
             .filter(|(node, _)| !fresh(node))
             .collect();
-        let sent = due.iter().map(async |(node, peer)| {
-            let answer = core
-                .client
-                .announce(
-                    *node,
-                    peer,
-                    position,
-                    &cluster,
-                    core.elections.extend(ANNOUNCE_TIMEOUT),
-                )
-                .await;
-            self.take_opinion(*node, answer)
-        });
-        for (node, opinion) in join_all(sent).await.into_iter().flatten() {
+        let cluster = &cluster;
+        let announce = |node, peer: Peer| async move {
+            let limit = core.elections.extend(ANNOUNCE_TIMEOUT);
+            (core.client.announce(node, &peer, position, cluster, limit)).await
+        };
+        let answers = self.group.ask_members(due, &others, announce).await;
+        let opinions = answers.into_iter();
+        for (node, opinion) in opinions.filter_map(|(node, it)| self.take_opinion(node, it)) {
             let at = Instant::now();
             announced.insert(node, Announcement { position, at });
             // The other may go by an older list of members, and speak of an earlier incarnation.
@@ -497,7 +492,7 @@ impl GroupParts {
     }
 
     /// What this node's own log says of it as a member.
-    fn own_membership(&self) -> Option<OwnMembership> {
+    pub(super) fn own_membership(&self) -> Option<OwnMembership> {
         let metrics = self.raft.server_metrics();
         let members = metrics.borrow_watched().membership_config.clone();
         let own = members.nodes().find(|(node, _)| **node == self.node);

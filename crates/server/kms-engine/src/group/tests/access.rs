@@ -1,6 +1,6 @@
 use super::cluster::{TestCluster, history, tick};
 use crate::group::RegionInput;
-use kms_admin::{AdminClient, AdminError, admin_messages as admin};
+use kms_admin::{AdminError, admin_messages as admin, operator::Operator};
 use kms_pki::{TlsIdentity, authority::Authority};
 use kms_raft::Peer;
 use kms_transport::{
@@ -106,7 +106,8 @@ async fn a_node_is_known_by_its_certificate_and_not_by_its_address() {
 async fn f3_administration_is_for_operators() {
     let cluster = TestCluster::start(1).await;
     let address = &cluster.node(1).peer.cluster;
-    let mut operator = AdminClient::connect(address, &cluster.operator())
+    let mut operator = Operator::from(cluster.operator())
+        .connect(address)
         .await
         .unwrap();
     let status = operator
@@ -121,7 +122,7 @@ async fn f3_administration_is_for_operators() {
         cluster.tls(&cluster.region, 1),
         cluster.tls(&region("eu-west-1"), 1),
     ] {
-        let mut node = AdminClient::connect(address, &tls).await.unwrap();
+        let mut node = Operator::from(tls).connect(address).await.unwrap();
         let refused = node.status(admin::StatusRequest::default()).await;
         assert!(
             matches!(refused, Err(AdminError::NotOperator(_))),

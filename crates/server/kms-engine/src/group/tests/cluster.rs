@@ -581,6 +581,12 @@ impl AdminHandler for TestAdmin {
     ) -> Result<admin::ChangeReply, AdminError> {
         Err(no_regions())
     }
+    async fn repeat_revocations(
+        &self,
+        _: admin::RepeatRevocationsRequest,
+    ) -> Result<admin::ChangeReply, AdminError> {
+        Err(no_regions())
+    }
     async fn check_recovery(
         &self,
         _: admin::CheckRecoveryRequest,
@@ -602,6 +608,7 @@ impl AdminHandler for TestAdmin {
     async fn status(&self, _: admin::StatusRequest) -> Result<admin::NodeStatus, AdminError> {
         Ok(admin::NodeStatus {
             backup_failure: Some(String::new()),
+            region: "us-east-1".into(),
             ..self.0.status()
         })
     }

@@ -161,6 +161,73 @@ async fn k4_members_are_known_by_their_keys_once_all_have_said_them() {
     .await;
 }
 
+/// The leader's clients are from before the keys were pinned, and the stranger holds nothing, so
+/// that it would take whatever it is sent.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn k4_another_key_at_a_members_address_gets_no_call_and_no_entry() {
+    let mut cluster = TestCluster::start(3).await;
+    let leader = cluster.leader().await;
+    let taken = cluster.follower().await;
+    cluster.converge().await;
+    cluster.stop(taken).await;
+    cluster.wipe(taken);
+    cluster.replace_key(taken).unwrap();
+    cluster.run(taken).await;
+    let group = cluster.group(leader);
+    let peer = group.core.peer(taken).unwrap();
+    let deadline = tokio::time::Instant::now() + LONG;
+    let refused = loop {
+        match group.core.client.clock(taken, &peer, TIMEOUT).await {
+            Err(CallError::BackingOff) if tokio::time::Instant::now() < deadline => {}
+            other => break other,
+        }
+        tokio::task::yield_now().await;
+    };
+    assert!(matches!(refused, Err(CallError::OtherKey)), "{refused:?}");
+    // Several rounds of Raft's retries.
+    let began = tokio::time::Instant::now();
+    while began.elapsed() < TIMEOUT {
+        group.propose(tick(1)).await.unwrap();
+        let heard = group
+            .status()
+            .members
+            .into_iter()
+            .find(|it| it.node == taken);
+        let heard = heard.and_then(|it| it.last_heard_ms).unwrap_or(u64::MAX);
+        assert!(Duration::from_millis(heard) + Duration::from_millis(10) >= began.elapsed());
+    }
+    assert_eq!(cluster.group(taken).core.positions.own().last, None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_was_away_while_every_other_got_a_new_key_catches_up() {
+    let mut cluster = TestCluster::start(5).await;
+    let away = cluster.follower().await;
+    cluster.converge().await;
+    cluster.stop(away).await;
+    for node in (1..=5).filter(|node| *node != away) {
+        if cluster.leader().await == node {
+            cluster.group(node).transfer_leader(None).await.unwrap();
+        }
+        let address = cluster.node(node).peer.cluster.clone();
+        cluster.stop(node).await;
+        let leader = cluster.leader().await;
+        cluster.group(leader).remove(node).await.unwrap();
+        cluster.wipe(node);
+        cluster.replace_key(node).unwrap();
+        cluster.run(node).await;
+        let group = cluster.group(leader);
+        group
+            .add_learner(node, address, String::new())
+            .await
+            .unwrap();
+        group.promote(node).await.unwrap();
+    }
+    cluster.run(away).await;
+    cluster.group(away).read_view_within(LONG).await.unwrap();
+    cluster.converge().await;
+}
+
 /// Its own list of members is the one of before: it knows nobody who leads now.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_away_follows_a_leader_that_it_never_heard_of() {

@@ -10,8 +10,6 @@ use kms_admin::{
 };
 use kms_crypto::VerifyingKey;
 use kms_failover::risk::secrets::SecretKind;
-use kms_procedures::serving;
-use kms_recovery::kit::public;
 use kms_region::OrderedAction;
 use kms_state::{
     DeploymentFact, Directory, Level, RegionKeyNames, RegionRole, RobbedRegion, StolenItem,
@@ -21,6 +19,7 @@ use kms_types::{Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Theft;
+use crate::{kit::public, serving};
 
 /// How far the robbed Region's clock may move the date of a report beyond the other Regions' time.
 const MAX_CLOCK_SKEW_MS: u64 = 15 * 60_000;

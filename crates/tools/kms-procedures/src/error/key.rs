@@ -1,76 +1,63 @@
-//! Errors of the commands that create and replace a Region's keys.
+//! Errors of the procedures that create and replace a Region's keys.
 
 use std::path::PathBuf;
 
 /// Why keys were not created or replaced.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum KeyError {
-    /// The operator's copy is outdated, or belongs to another Region or deployment.
     #[error(
         "`{}` contains no key that `{region}` uses: it is outdated, or belongs to another Region \
          or deployment. Nothing was changed; use a copy of the file that the nodes have",
         path.display()
     )]
-    UnrelatedFile {
-        /// The file.
-        path: PathBuf,
-        /// The Region.
-        region: String,
-    },
-    /// A rotation was begun with another copy of the file.
+    UnrelatedFile { path: PathBuf, region: String },
+    #[error("`{}` is the file of another Region: pass --in {}", path.display(), owner.escape_debug())]
+    OtherRegionsFile { path: PathBuf, owner: String },
     #[error(
         "the Region also uses root key {key}, which `{}` lacks. Nothing was changed; first finish \
          that rotation with `meridian root-key retire` and the file that has this key",
         path.display()
     )]
-    OtherRotation {
-        /// The file.
-        path: PathBuf,
-        /// The name of the key.
-        key: String,
-    },
-    /// The file's newest key is already the Region's only one.
+    OtherRotation { path: PathBuf, key: String },
     #[error(
         "nothing was retired: `{region}` already uses only the newest key of `{}`, and every copy \
          of that key still unlocks the nodes. To replace it, run `meridian root-key rotate --file` \
          with access to the Region, and copy the file to the nodes",
         path.display()
     )]
-    NothingToRetire {
-        /// The file.
-        path: PathBuf,
-        /// The Region.
-        region: String,
-    },
-    /// The key that should stay can never open the Region again.
+    NothingToRetire { path: PathBuf, region: String },
     #[error(
         "nothing was retired: the newest key of `{}` is itself retired. Do not copy this file to \
          the nodes; start from a copy of theirs",
         path.display()
     )]
-    NewestKeyRetired {
-        /// The file.
-        path: PathBuf,
-    },
-    /// Every step succeeded, and the Region reports something else.
+    NewestKeyRetired { path: PathBuf },
     #[error("the keys are not replaced: {0}. Run the command again")]
     Unverified(&'static str),
-    /// A file that may be in use would be overwritten.
-    #[error("`{}` already exists and is never overwritten: choose another --output", .0.display())]
-    OutputExists(PathBuf),
-    /// The directory holds the shares that are in force.
     #[error(
         "`{}` is already sealed for the shares in `{}`: keep them. To replace them, open the file \
          with --share and choose another --output",
         file.display(), output.display()
     )]
-    AlreadySealed {
-        /// The root key file.
-        file: PathBuf,
-        /// The directory of shares.
-        output: PathBuf,
-    },
-    /// A file does not read back as it was written.
+    AlreadySealed { file: PathBuf, output: PathBuf },
     #[error("`{}` does not contain what was just written to it: check the disk", .0.display())]
     ReadBack(PathBuf),
+    #[error("`{}` must contain one line of 64 hex digits for each signing key", .0.display())]
+    NoSigningKey(PathBuf),
+    #[error(
+        "nothing is replaced yet: the new keys are in your files, but these nodes do not report \
+         having them: {0}. Put root.key and signing.key in their places on those nodes, and run \
+         the command again. Remove a stolen or lost node with: meridian node remove"
+    )]
+    NotOnNodes(String),
+    #[error(
+        "the root key is sealed: pass --passphrase-file, or --share once for each required share"
+    )]
+    NoPassphrase,
+    #[error("`{}` is not a root key share", .0.display())]
+    NoShare(PathBuf),
+    #[error("`{}` is not a backup or recovery key. If it is a recovery kit, pass it with --kit where \
+         the command has that, or get its backup.key with `meridian kit unpack`", .0.display())]
+    NoRecoveryKey(PathBuf),
 }

@@ -1,22 +1,21 @@
-//! `meridian root-key retire`: leaves a Region with the newest key of the operator's file.
+//! Leaves a Region with the newest key of the operator's file.
 
 use kms_admin::{
     AdminClient, AdminError, OperatorError, access::Access, admin_messages as messages,
 };
 use kms_crypto::RecipientId;
-use kms_os::{say, system::OsEntropy};
+use kms_os::system::OsEntropy;
 use kms_rootkey::{FileProvider, RootKeyProvider};
 use kms_types::Region;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-use super::{RetireArgs, leader_status};
-use crate::{
-    failure::Failure,
-    operate::{journal_file::JournalFile, key_error::KeyError},
+use super::{
+    plan::{RotationPlan, key_names},
+    rotate::ask_regions,
 };
+use crate::{KeyError, ProcedureError, files::JournalFile, serving::leader_status};
 
 /// Nodes look at their files every second.
 const TAKEN_UP_WITHIN: Duration = Duration::from_secs(30);
@@ -43,23 +42,49 @@ impl Retirement {
     }
 }
 
-pub(super) async fn run(args: &RetireArgs) -> Result<(), Failure> {
-    let file = args.opener.open(FileProvider::new(&args.file))?;
+/// What a retirement has done.
+#[derive(Debug)]
+pub struct RetirementReport {
+    /// The leader's summary.
+    pub summary: String,
+    /// The keys that no longer unlock the nodes.
+    pub retired: Vec<String>,
+}
+
+/// Retires every key of the Region but the newest in `file`, and drops them from that file.
+/// The run can be resumed until `show` has returned, so that its result is not lost.
+pub async fn retire(
+    access: &Access,
+    region: Option<&Region>,
+    file: &FileProvider,
+    show: impl FnOnce(RetirementReport),
+) -> Result<(), ProcedureError> {
     let keep = file.root_keys()?.newest().recipient();
-    let access = args.region.access.open()?;
-    let region = args.region.region.as_ref();
-    let before = leader_status(&access, region).await?;
+    let before = leader_status(access, region).await?;
     if before.retired_root_keys.contains(&keep.to_string()) {
-        let path = args.file.clone();
+        let path = file.path().to_owned();
         return Err(KeyError::NewestKeyRetired { path }.into());
     }
-    let journal = journal_of(&file);
+    let keys = key_names(file)?;
+    if RotationPlan::new(&keys, &before).is_none() {
+        // Two Regions with one root key would fall to one theft.
+        let (others, _) = ask_regions(access, None, TAKEN_UP_WITHIN).await;
+        if let Some(owner) = others
+            .iter()
+            .find(|it| RotationPlan::new(&keys, it).is_some())
+        {
+            let path = file.path().to_owned();
+            let owner = owner.region.clone();
+            return Err(KeyError::OtherRegionsFile { path, owner }.into());
+        }
+    }
+    let journal = journal_of(file);
     let plan = Retirement::plan(keep.to_string(), &before.root_keys, journal.read()?);
     let plan = plan.ok_or_else(|| KeyError::NothingToRetire {
-        path: args.file.clone(),
+        path: file.path().to_owned(),
         region: before.region.clone(),
     })?;
-    let enroll = is_unrelated_on_all_nodes(&access, &before, keep).await?;
+    let enroll = is_unrelated_on_all_nodes(access, &before, keep).await?;
     let limit = if enroll {
         TAKEN_UP_WITHIN
     } else {
@@ -67,28 +92,35 @@ pub(super) async fn run(args: &RetireArgs) -> Result<(), Failure> {
     };
 
     journal.write(&plan)?;
-    let reply = retire_within(&access, region, keep, enroll, limit).await;
+    let reply = retire_within(access, region, keep, enroll, limit).await;
     if reply.is_err() {
         // Only a run that may have taken effect can be resumed.
-        let after = leader_status(&access, region).await;
+        let after = leader_status(access, region).await;
         if after.is_ok_and(|status| status.root_keys != [plan.keep.as_str()]) {
             journal.remove()?;
         }
     }
     let summary = reply?.summary;
-    drop_retired_keys(&access, region, &file, keep).await?;
-    let answer = json!({ "summary": summary, "retired": plan.retire });
-    say::answer(args.region.json, &answer, || {
-        say!("{summary}");
-        say!("`{}` now contains only that key.", args.file.display());
-        for key in &plan.retire {
-            say!("Retired root key {key}: it no longer unlocks the nodes.");
-        }
-    });
+    let summary = finish(access, region, file, keep, summary).await?;
+    let retired = plan.retire;
+    show(RetirementReport { summary, retired });
     Ok(journal.remove()?)
 }
 
-pub(super) fn forget_interrupted_run(file: &FileProvider) -> Result<(), Failure> {
+/// Older log entries hold the present domain key under the retired keys, so it is replaced too.
+pub(crate) async fn finish(
+    access: &Access,
+    region: Option<&Region>,
+    file: &FileProvider,
+    keep: RecipientId,
+    summary: String,
+) -> Result<String, ProcedureError> {
+    let rotated = super::rotate_domain_key(access, region).await?;
+    drop_retired_keys(access, region, file, keep).await?;
+    Ok(format!("{summary}; {rotated}"))
+}
+
+pub(super) fn forget_interrupted_run(file: &FileProvider) -> Result<(), ProcedureError> {
     Ok(journal_of(file).remove()?)
 }
 
@@ -102,7 +134,7 @@ async fn is_unrelated_on_all_nodes(
     access: &Access,
     status: &messages::NodeStatus,
     key: RecipientId,
-) -> Result<bool, Failure> {
+) -> Result<bool, ProcedureError> {
     let key = key.to_string();
     if status.root_keys.contains(&key) {
         return Ok(false);
@@ -127,7 +159,7 @@ pub(crate) async fn retire_when_enrolled(
     region: Option<&Region>,
     keep: RecipientId,
     enroll: bool,
-) -> Result<messages::ChangeReply, Failure> {
+) -> Result<messages::ChangeReply, ProcedureError> {
     retire_within(access, region, keep, enroll, TAKEN_UP_WITHIN).await
 }
 
@@ -137,7 +169,7 @@ async fn retire_within(
     keep: RecipientId,
     enroll: bool,
     limit: Duration,
-) -> Result<messages::ChangeReply, Failure> {
+) -> Result<messages::ChangeReply, ProcedureError> {
     let deadline = Instant::now() + limit;
     loop {
         match retire_others(access, region, keep, enroll).await {
@@ -153,7 +185,7 @@ pub(crate) async fn drop_retired_keys(
     region: Option<&Region>,
     file: &FileProvider,
     keep: RecipientId,
-) -> Result<(), Failure> {
+) -> Result<(), ProcedureError> {
     if leader_status(access, region).await?.root_keys != [keep.to_string()] {
         return Err(KeyError::Unverified("another root key still unlocks the Region").into());
     }
@@ -165,7 +197,7 @@ async fn retire_others(
     region: Option<&Region>,
     keep: RecipientId,
     enroll: bool,
-) -> Result<messages::ChangeReply, Failure> {
+) -> Result<messages::ChangeReply, ProcedureError> {
     let request = messages::RetireRootKeysRequest {
         keep: keep.to_string(),
         enroll,
@@ -176,10 +208,10 @@ async fn retire_others(
 }
 
 /// A node has not looked at its file yet.
-fn is_early(error: &Failure) -> bool {
+fn is_early(error: &ProcedureError) -> bool {
     matches!(
         error,
-        Failure::Operator(OperatorError::Refused(AdminError::Unavailable(_)))
+        ProcedureError::Operator(OperatorError::Refused(AdminError::Unavailable(_)))
     )
 }
 

@@ -7,7 +7,7 @@ use kms_admin::admin_messages::NodeStatus;
 use kms_crypto::RecipientId;
 use kms_rootkey::{FileProvider, RootKeyProvider};
 
-use crate::{failure::Failure, operate::key_error::KeyError};
+use crate::{KeyError, ProcedureError};
 
 /// The changes that a file needs before it is copied to the nodes.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,7 +29,10 @@ pub(crate) enum RotationProgress {
 
 impl RotationPlan {
     /// Fails for a file without any key that opens the Region.
-    pub(crate) fn of_file(file: &FileProvider, region: &NodeStatus) -> Result<Self, Failure> {
+    pub(crate) fn of_file(
+        file: &FileProvider,
+        region: &NodeStatus,
+    ) -> Result<Self, ProcedureError> {
         Self::new(&key_names(file)?, region).ok_or_else(|| {
             let path = file.path().to_owned();
             let region = region.region.clone();
@@ -58,7 +61,7 @@ impl RotationPlan {
 }
 
 /// Returns the names of a file's keys, the newest first.
-pub(crate) fn key_names(file: &FileProvider) -> Result<Vec<RecipientId>, Failure> {
+pub(crate) fn key_names(file: &FileProvider) -> Result<Vec<RecipientId>, ProcedureError> {
     Ok(file
         .root_keys()?
         .iter()
@@ -117,5 +120,43 @@ mod tests {
                 "{file} for {in_use}"
             );
         }
+    }
+
+    /// Every file of up to four of five keys, with each key in use, retired or unknown.
+    #[test]
+    fn no_plan_drops_a_key_that_opens_the_region_or_stacks_a_second_new_one() {
+        let mut plans = 0;
+        for file in ["a", "ba", "cba", "dcba", "ab", "cab", "da"] {
+            for case in 0..3_u32.pow(5) {
+                let with = |state| {
+                    let has = |(at, _): &(u32, char)| case / 3_u32.pow(*at) % 3 == state;
+                    String::from_iter((0..).zip("abcde".chars()).filter(has).map(|it| it.1))
+                };
+                let in_use = with(0);
+                let retired = with(1);
+                let region = NodeStatus {
+                    root_keys: names(&in_use),
+                    retired_root_keys: names(&retired),
+                    ..NodeStatus::default()
+                };
+                let Some(plan) = RotationPlan::new(&keys(file), &region) else {
+                    assert!(
+                        !file.contains(|key| in_use.contains(key)),
+                        "{file} {in_use}"
+                    );
+                    continue;
+                };
+                plans += 1;
+                let mut kept = keys(file);
+                kept.retain(|key| !plan.retired.contains(key));
+                assert!(plan.retired.iter().all(|it| !keys(&in_use).contains(it)));
+                assert!(kept.iter().all(|it| !keys(&retired).contains(it)));
+                assert_eq!(
+                    plan.progress == Finished,
+                    kept == keys(&in_use) && kept.len() == 1
+                );
+            }
+        }
+        assert!(plans > 1_000, "{plans}");
     }
 }

@@ -11,15 +11,13 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-use crate::{
-    failure::Failure,
-    operate::{key_error::KeyError, progress_marker::ProgressMarker},
-};
+use super::read_share;
+use crate::{KeyError, ProcedureError, files::ProgressMarker};
 
 const MARKER: &str = ".unfinished";
 
 /// A directory that holds no share that is in use.
-pub(super) struct ShareDirectory {
+pub struct ShareDirectory {
     path: PathBuf,
     marker: ProgressMarker,
     /// The files of a run that was interrupted before it sealed the root key file.
@@ -28,7 +26,7 @@ pub(super) struct ShareDirectory {
 
 impl ShareDirectory {
     /// Accepts a directory that is missing, empty, or left by an interrupted run for `file`.
-    pub(super) fn check(path: &Path, file: &FileProvider) -> Result<Self, Failure> {
+    pub fn check(path: &Path, file: &FileProvider) -> Result<Self, ProcedureError> {
         let sealed = fs::canonicalize(file.path()).map_err(io_error("find", file.path()))?;
         let command = format!("root-key seal --file {}", sealed.display());
         let marker = ProgressMarker::new(path.join(MARKER), &command);
@@ -36,9 +34,7 @@ impl ShareDirectory {
         let leftovers = entries(path).map_err(io_error("read", path))?;
         let is_share = |path: &&PathBuf| path.extension().is_some_and(|it| it == "share");
         for share in leftovers.iter().filter(is_share) {
-            let text = Zeroizing::new(read_secret(share)?);
-            let share: WrittenShare = text.parse().map_err(|_| Failure::NoShare(share.clone()))?;
-            if file.is_sealed_for(&share)? {
+            if file.is_sealed_for(&read_share(share)?)? {
                 if is_interrupted {
                     marker.clear()?;
                 }
@@ -48,7 +44,7 @@ impl ShareDirectory {
             }
         }
         if !(leftovers.is_empty() || is_interrupted && leftovers.iter().all(|it| is_share(&it))) {
-            return Err(KeyError::OutputExists(path.to_owned()).into());
+            return Err(ProcedureError::OutputExists(path.to_owned()));
         }
         Ok(Self {
             path: path.to_owned(),
@@ -58,7 +54,7 @@ impl ShareDirectory {
     }
 
     /// Writes the shares durably, reads them back, and returns their paths.
-    pub(super) fn write(&self, shares: &[WrittenShare]) -> Result<Vec<PathBuf>, Failure> {
+    pub(super) fn write(&self, shares: &[WrittenShare]) -> Result<Vec<PathBuf>, ProcedureError> {
         secret_dir(&self.path)?;
         self.marker.set()?;
         for path in &self.leftovers {
@@ -76,7 +72,7 @@ impl ShareDirectory {
     }
 
     /// Records that the root key file is sealed for the shares.
-    pub(super) fn finish(&self) -> Result<(), Failure> {
+    pub(super) fn finish(&self) -> Result<(), ProcedureError> {
         Ok(self.marker.clear()?)
     }
 }

@@ -19,12 +19,9 @@ use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 use crate::{
-    failure::Failure,
-    operate::{
-        journal_file::JournalFile,
-        key_error::KeyError,
-        root_key::plan::{RotationPlan, key_names},
-    },
+    KeyError, Notify, ProcedureError,
+    files::JournalFile,
+    root_key::plan::{RotationPlan, key_names},
 };
 
 /// The name of the journal, beside `signing.key`.
@@ -35,10 +32,14 @@ const NOT_CHECKED: &str = "WARNING: whether a stolen node had its new keys is no
 
 type Seed = Zeroizing<[u8; 32]>;
 
-/// The operator's copies; a witness has no root key.
-pub(super) struct KeyFiles {
-    pub(super) root_key: Option<FileProvider>,
-    pub(super) signing_key: PathBuf,
+/// The operator's copies of a Region's keys.
+pub struct KeyFiles {
+    /// Opened; a witness has none.
+    pub root_key: Option<FileProvider>,
+    /// The path of `signing.key`.
+    pub signing_key: PathBuf,
+    /// Whether the nodes read these same files, so that nobody has to copy them.
+    pub are_shared: bool,
 }
 
 /// The public names of the keys that the Region changes to.
@@ -68,6 +69,9 @@ struct Journal {
     switch: Option<KeySwitch>,
     /// Whether it began without `--stolen`. Journals of 0.3.0 do not say.
     is_routine: Option<bool>,
+    /// Set before this run adds the domain key. The Region then looks as after a finished rekey.
+    #[serde(default)]
+    is_ending: bool,
 }
 
 /// How the Region looks between a rekey's first change and its last.
@@ -113,6 +117,7 @@ impl Journal {
             root_keys,
             signing_keys,
             switch: None,
+            is_ending: false,
         }
     }
 
@@ -142,6 +147,21 @@ impl Journal {
                 .any(|key| self.root_keys.contains(key))
     }
 
+    fn is_in_use(&self, region: &NodeStatus) -> bool {
+        let mut switch = self.switch.iter();
+        switch.any(|it| it.new_signing_key == region.known_signing_key)
+    }
+
+    /// After a theft, the keys of a rekey that lacks only its last checks are stolen too.
+    fn was_ending(&self, region: &NodeStatus, reason: RekeyReason) -> bool {
+        self.is_ending && self.is_in_use(region) && reason == RekeyReason::Routine
+    }
+
+    /// A report names the signing key in use. If that is the new one, the theft came later.
+    fn was_stolen_since(&self, region: &NodeStatus, reason: RekeyReason) -> bool {
+        self.is_in_use(region) && reason == RekeyReason::ReportedTheft
+    }
+
     /// Returns `false` if another run has since replaced the keys, as from a copy of the files.
     /// Their successors may then have been stolen too, and must not pass for new.
     fn is_current(&self, region: &NodeStatus) -> bool {
@@ -161,7 +181,8 @@ impl KeyFiles {
         &self,
         status: &NodeStatus,
         reason: RekeyReason,
-    ) -> Result<NewKeys, Failure> {
+        notify: Notify,
+    ) -> Result<NewKeys, ProcedureError> {
         let seeds = read_seeds(&self.signing_key)?;
         self.check_related(&seeds, status)?;
         let mut root_keys = Vec::new();
@@ -175,11 +196,16 @@ impl KeyFiles {
         }
         let newest = seeds.first().map(name);
         let earlier = self.journal().read::<Journal>()?.filter(|journal| {
-            journal.is_current(status) || journal.has_switched_unrecorded(status, newest.as_ref())
+            journal.is_current(status)
+                || journal.was_ending(status, reason)
+                || journal.has_switched_unrecorded(status, newest.as_ref())
         });
         let journal = match earlier {
             Some(journal) if !journal.is_overtaken_by(reason) => {
-                kms_os::say_err!("Continuing the rekey that began at {}.", journal.began_at);
+                notify(&format!(
+                    "Continuing the rekey that began at {}.",
+                    journal.began_at
+                ));
                 journal
             }
             overtaken => {
@@ -190,15 +216,16 @@ impl KeyFiles {
                     .first()
                     .is_some_and(|newest| !journal.signing_keys.contains(&name(newest)))
                 {
-                    kms_os::say_err!(
+                    notify(&format!(
                         "Continuing a rekey that began with other copies of the files.\n{NOT_CHECKED}"
-                    );
+                    ));
                 }
                 self.journal().write(&journal)?;
                 journal
             }
         };
-        let predate_theft = journal.predates_theft(reason);
+        let predate_theft =
+            journal.predates_theft(reason) || journal.was_stolen_since(status, reason);
         if predate_theft && journal.is_routine.is_none() {
             // The next run finds the theft reported, and must still know that it came later.
             let switch = journal.switch.clone();
@@ -229,19 +256,28 @@ impl KeyFiles {
     }
 
     /// Records that this run is about to make the Region use the new keys, or that it was refused.
-    pub(super) fn record_switch(&self, switch: Option<KeySwitch>) -> Result<(), Failure> {
+    pub(super) fn record_switch(&self, switch: Option<KeySwitch>) -> Result<(), ProcedureError> {
+        self.update(|journal| journal.switch = switch)
+    }
+
+    pub(super) fn record_ending(&self) -> Result<(), ProcedureError> {
+        self.update(|journal| journal.is_ending = true)
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Journal)) -> Result<(), ProcedureError> {
         let journal = self.journal().read::<Journal>()?;
-        let journal = journal.ok_or(KeyError::Unverified("the journal was deleted"))?;
-        self.journal().write(&Journal { switch, ..journal })
+        let mut journal = journal.ok_or(KeyError::Unverified("the journal was deleted"))?;
+        change(&mut journal);
+        Ok(self.journal().write(&journal)?)
     }
 
     /// Ends the rekey: the next one makes new keys again.
-    pub(super) fn finish(&self) -> Result<(), Failure> {
+    pub(super) fn finish(&self) -> Result<(), ProcedureError> {
         Ok(self.journal().remove()?)
     }
 
     /// Otherwise the keys of an outdated copy would pass for new ones.
-    fn check_related(&self, seeds: &[Seed], status: &NodeStatus) -> Result<(), Failure> {
+    fn check_related(&self, seeds: &[Seed], status: &NodeStatus) -> Result<(), ProcedureError> {
         let names: Vec<String> = seeds.iter().map(name).collect();
         let is_on_node = !names.is_empty() && names.first() == status.signing_keys.first();
         if !names.contains(&status.known_signing_key) && !is_on_node {
@@ -256,7 +292,7 @@ impl KeyFiles {
         JournalFile(self.signing_key.with_file_name(JOURNAL))
     }
 
-    fn add_signing_key(&self, seeds: &[Seed], in_use: &str) -> Result<String, Failure> {
+    fn add_signing_key(&self, seeds: &[Seed], in_use: &str) -> Result<String, ProcedureError> {
         let entropy: &mut dyn Entropy = &mut OsEntropy;
         let fresh = Zeroizing::new(entropy.array::<32>());
         // Sessions that other Regions have made are sealed to the present key, for a day and a
@@ -274,18 +310,23 @@ impl KeyFiles {
     }
 }
 
+/// Returns the public halves of the keys in a `signing.key`, newest first and in hex.
+pub fn signing_key_names(path: &Path) -> Result<Vec<String>, ProcedureError> {
+    Ok(read_seeds(path)?.iter().map(name).collect())
+}
+
 /// The public half of a signing key, in hex.
-pub(crate) fn name(seed: &Seed) -> String {
+fn name(seed: &Seed) -> String {
     hex::encode(SigningKey::from_seed(seed.clone()).verifying().0)
 }
 
 /// The keys of a signing key file, the newest first.
-pub(crate) fn read_seeds(path: &Path) -> Result<Vec<Seed>, Failure> {
+fn read_seeds(path: &Path) -> Result<Vec<Seed>, ProcedureError> {
     let text = Zeroizing::new(read_secret(path)?);
     let seeds = text.split_whitespace().map(|line| {
         let mut seed = Zeroizing::new([0; 32]);
         let decoded = hex::decode_to_slice(line, seed.as_mut_slice());
-        decoded.map_err(|_| Failure::NoSigningKey(path.to_owned()))?;
+        decoded.map_err(|_| KeyError::NoSigningKey(path.to_owned()))?;
         Ok(seed)
     });
     seeds.collect()
@@ -348,5 +389,14 @@ mod tests {
         assert!(!journal.is_current(&finished));
         assert!(journal.is_current(&region("b", "t")));
         assert!(!journal.is_current(&region("c", "u")));
+
+        assert!(!journal.was_ending(&finished, RekeyReason::Routine));
+        journal.is_ending = true;
+        assert!(journal.was_ending(&finished, RekeyReason::Routine));
+        assert!(!journal.was_ending(&finished, RekeyReason::NewTheft));
+        assert!(!journal.was_ending(&finished, RekeyReason::ReportedTheft));
+        assert!(journal.was_stolen_since(&region("b", "t"), RekeyReason::ReportedTheft));
+        assert!(!journal.was_stolen_since(&region("ab", "s"), RekeyReason::ReportedTheft));
+        assert!(!journal.was_ending(&region("c", "u"), RekeyReason::Routine));
     }
 }

@@ -7,24 +7,22 @@ use kms_os::{
 use serde::{Serialize, de::DeserializeOwned};
 use std::{io, path::PathBuf};
 
-use crate::failure::Failure;
-
 pub(crate) struct JournalFile(pub(crate) PathBuf);
 
 impl JournalFile {
-    pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<Option<T>, Failure> {
+    pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<Option<T>, FileError> {
         let Self(path) = self;
         match kms_os::file::read(path) {
             Ok(text) => Ok(Some(serde_json::from_slice(&text).map_err(damaged(path))?)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(io_error("read", path)(error).into()),
+            Err(error) => Err(io_error("read", path)(error)),
         }
     }
 
-    pub(crate) fn write(&self, content: &impl Serialize) -> Result<(), Failure> {
+    pub(crate) fn write(&self, content: &impl Serialize) -> Result<(), FileError> {
         let Self(path) = self;
         let text = serde_json::to_vec_pretty(content).map_err(damaged(path))?;
-        Ok(replace_private(path, &text)?)
+        replace_private(path, &text)
     }
 
     /// Also succeeds if there is no journal.
