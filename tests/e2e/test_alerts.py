@@ -78,6 +78,9 @@ ILL = {
     "MeridianBackupUnreadableFiles": {"meridian_backup_unreadable_files": "1+0"},
     "MeridianKeyLeaseExpired": {"meridian_keys_lease_expired": "1+0"},
     "MeridianRootKeysOpen": {"meridian_root_keys": "2+0"},
+    "MeridianAlarm": {"meridian_node_alarms": "1+0"},
+    "MeridianMemberNotPinned": {"meridian_node_members_unpinned": "1+0"},
+    "MeridianRewrapStuck": {"meridian_domain_key_materials_waiting": "1+0"},
 }
 
 ABSENCE = {"MeridianNodeDown", "MeridianRegionDown", "MeridianNoNodes", "MeridianNoBackup"}

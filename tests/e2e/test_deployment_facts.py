@@ -136,11 +136,18 @@ def test_a_replacement_names_each_file_that_a_node_still_lacks(site):
         for file in (output / each.directory.name).iterdir():
             if each.region != EAST or file.stem != "issuer":
                 install(file, each.directory)
-    assert re.findall(r"\S+ replaces .*", site.fails(*replace)) == [f"node.pem replaces {certificate}"]
+    [east] = site.of(EAST)
+    lacks_issuer = f"issuer.pem replaces {east.directory}/issuer.pem"
+    assert re.findall(r"\S+ replaces [^,\n]*", site.fails(*replace)) == [
+        f"node.pem replaces {certificate}",
+        lacks_issuer,
+    ]
     (node.directory / "node.pem").rename(certificate)
+    # That node would serve, but could not renew its certificate.
+    assert re.findall(r"\S+ replaces [^,\n]*", site.fails(*replace, "--confirm", "retire")) == [lacks_issuer]
+    for file in (output / east.directory.name).glob("issuer.*"):
+        install(file, east.directory)
     retired = site.run(*replace, "--confirm", "retire")
-    issuer = site.of(EAST)[0].directory / "issuer.pem"
-    assert re.findall(r"\S+ replaces [^,]*", retired.stderr) == [f"issuer.pem replaces {issuer}"]
     assert "Finish `meridian kit replace`" not in retired.stdout
 
 

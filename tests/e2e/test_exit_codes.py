@@ -33,7 +33,7 @@ CHANGES = """
     local disk-slow, local down, local eventual-consistency, local fail-calls, local heal, local isolate, local kill,
     local latency, local loss, local partition, local pause, local rate, local remove-region, local reset, local resume,
     local skew, local slow-replication, local snapshot, local start, local stop, local up, migrate, node add,
-    node prepare, node promote, node remove, node replace, node snapshot, node transfer-leader, recover,
+    node pin, node prepare, node promote, node remove, node replace, node snapshot, node transfer-leader, recover,
     region accept-iam-loss, region acknowledge, region add, region evict, region failback, region found, region invite,
     region isolate, region link, region prepare, region promote, region readmit, region recovery-key, region rekey,
     region remove, region renew, region return, region upgrade, region withdraw, restore, root-key retire,

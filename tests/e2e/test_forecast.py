@@ -140,6 +140,8 @@ def test_an_account_is_skipped_only_if_kms_denies_reading_it(tmp_path):
 
     def verdict():
         flags = ["--data-dir", cluster.data_dir, "--endpoint", f"http://127.0.0.1:{proxy.server_port}", "--json"]
+        # This accepts an account that denies the reads, and no read that has failed.
+        flags += ["--allow-unchecked", "access,callers"]
         return json.loads(meridian("status", "--if-lost", EAST, *flags, env=cluster.env(), check=False).stdout)[
             "verdict"
         ]

@@ -1,5 +1,7 @@
 """IAM revocations survive a promotion, and a failback returns exactly what the promotion took."""
 
+import json
+
 import pytest
 
 from harness import settled
@@ -166,17 +168,29 @@ def test_a_deposed_home_is_not_named_and_its_lost_change_is_an_alarm_until_it_is
     assert "never received" not in site.run(*failback).stderr
 
 
-def test_a_recovery_names_a_lost_revocation_although_the_new_home_has_changed_the_user(binary, tmp_path):
+@pytest.mark.parametrize("lost", [[EAST], [EAST, WEST, WITNESS]], ids="+".join)
+def test_a_recovery_repeats_lost_revocations_and_names_the_other_changes(binary, tmp_path, lost):
     with Production(tmp_path) as site:
-        user, _ = site.create_user(EAST)
+        (ann, ann_key), (bob, bob_key), (_, kept) = (site.create_user(EAST) for _ in range(3))
         site.run("region", "isolate", EAST)
-        site.client("iam", EAST).delete_user_policy(UserName=user, PolicyName="kms")
+        iam = site.client("iam", EAST)
+        iam.delete_user_policy(UserName=ann, PolicyName="kms")
+        iam.delete_access_key(UserName=bob, AccessKeyId=bob_key[0])
+        tag(iam, bob, "lost")
         site.back_up(EAST)
         site.kill(EAST)
         site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
-        site.client("iam", WEST).tag_user(UserName=user, Tags=[{"Key": "team", "Value": "a"}])
-        plan = site.run(*site.recover_command(EAST), "--output", site.path("recovered"), check=False)
-        assert "never received its last change (inline policy kms)" in " ".join(plan.stdout.split())
+        tag(site.client("iam", WEST), ann, "later")
+        site.back_up(WEST)
+        site.kill(*lost)
+        plan = json.dumps(site.recover(*lost))
+        assert "its revocation (inline policy kms) is repeated" in plan
+        assert "never received its last change (tag team)" in plan
+        for region in (EAST, WEST):
+            until("ok", site.kms(region, kept).list_keys)
+            until("AccessDeniedException", site.kms(region, ann_key).list_keys)
+            until("UnrecognizedClientException", site.kms(region, bob_key).list_keys)
+        site.create_user(WEST)
 
 
 def test_another_edit_of_a_lost_tag_keeps_the_alarm_until_the_loss_is_accepted(site):
@@ -244,13 +258,14 @@ def test_the_alarm_of_an_unsafe_promotion_lasts_until_it_is_acknowledged(binary,
         assert "without a majority" not in site.alarms()
 
 
-def test_the_removal_of_a_region_repeats_its_alarm(site):
+def test_the_removal_of_a_region_asks_about_its_alarm(site):
     user, _ = site.create_user(EAST)
     site.run("region", "isolate", EAST)
     tag(site.client("iam", EAST), user, "lost")
     site.run(*PROMOTE_WITH_LOSS, "--kit", site.kit)
     site.run("region", "return", EAST)
     wait_until(lambda: "never received" in site.alarms(), "the alarm")
+    assert f"user {user} " in site.fails("region", "remove", EAST, "--in", WEST)
     assert f"user {user} " in site.run("region", "remove", EAST, "--in", WEST, "--confirm", EAST).stderr
 
 
@@ -277,3 +292,19 @@ def test_a_region_of_the_previous_release_follows_a_new_home_and_can_replace_it(
             assert outcome(site.kms(region, access_key).list_keys) == "UnrecognizedClientException"
         assert site.client("iam", SOUTH).list_groups()["Groups"] == []
         assert "never received" not in site.alarms()
+
+
+def test_a_recovery_of_both_homes_repeats_a_revocation_in_a_survivors_later_records(binary, tmp_path):
+    with Production(tmp_path, THREE, scheduled_backups=False) as site:
+        user, access_key = site.create_user(EAST)
+        site.run("region", "isolate", EAST)
+        site.client("iam", EAST).delete_access_key(UserName=user, AccessKeyId=access_key[0])
+        site.back_up(EAST)
+        site.kill(EAST)
+        site.run("region", "promote", "--lost", EAST, "--to", WEST, "--kit", site.kit)
+        site.back_up(WEST)
+        site.create_user(WEST, [SOUTH])
+        site.kill(WEST)
+        site.recover(EAST, WEST, flags=["--unsafe", SOUTH], can_back_up=False)
+        for region in THREE:
+            until("UnrecognizedClientException", site.kms(region, access_key).list_keys)

@@ -31,7 +31,7 @@ def test_two_regions_and_a_witness_become_healthy(shell):
     assert key in shell.run("cat registers.jsonl")
 
 
-@runs("docs/operate/server.md#:meridian ", "docs/operate/upgrade.md", blocks=7)
+@runs("docs/operate/server.md#:meridian ", "docs/operate/upgrade.md", blocks=8)
 def test_a_node_is_founded_and_its_certificates_are_managed(shell):
     site = Deployment.generate(shell, {US: 1})
     shell.link("/etc/meridian", site.directory(US))
@@ -81,7 +81,7 @@ def test_regions_are_added_removed_rebuilt_and_moved(shell):
         for member in (1, 2, 3):
             site.add_member(new, node, member)
         site.start(new, node)
-    *contacts, added = shell.json("cat operator/nodes.json")
+    *_, added = shell.json("cat operator/nodes.json")
     assert added["region"] == new
     shell.paste_through("region found")
     site.wait_ready(new)
@@ -89,7 +89,6 @@ def test_regions_are_added_removed_rebuilt_and_moved(shell):
     assert site.decrypts(ciphertext, new)
 
     shell.paste_through("region remove")
-    shell.write("operator/nodes.json", json.dumps(contacts))
     wait_until(lambda: new not in site.members(key, US), "the key loses the removed Region")
     for node in (1, 2, 3):
         site.lose_disk(new, node)
@@ -178,6 +177,8 @@ def test_replicas_are_aligned_and_one_continues_without_a_majority(shell):
     shell.paste_through("key diff --all", code=1)
     shell.paste_through("key sync", typed="alias/payments")
     shell.run("meridian key diff --all")
+    keys = "--from .meridian/local/pki --backup-key .meridian/local/pki/recovery.key"
+    shell.run(f"meridian kit create {keys} --output recovery.kit")
     shell.run(f"meridian local kill {US}")
     shell.paste_rest()
     wait_until(lambda: kms.members(key, EU) == [EU], "the survivor is the only member")

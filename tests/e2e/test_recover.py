@@ -344,7 +344,9 @@ def test_a_deployment_of_01c2dc39_is_recovered(tmp_path, left):
         source = ["--from", site.output] if left == "files" else ["--backup-key", site.authority / "backup.key"]
         notes = site.run("kit", "create", *source, "--output", site.kit).stdout
         keep_only_the_kit(site)
-        plan = site.recover(*(site.placed(region) for region in site.regions()))
+        # The command fails until clients have the wider API authority, which they get below.
+        placed = [site.placed(region) for region in site.regions()]
+        plan = site.recover(*placed, flags=["--unsealed"], can_back_up=False)
         assert (EAST, "changed", "api-ca.pem") in findings(plan) or "new API authority" in notes
         assert (WEST, "works_again", site.root_key[0]) in findings(plan)
         site.run("kit", "operator", "--kit", site.kit, "--peer", site.nodes[0].address, "--output", tmp_path / "new")

@@ -43,9 +43,11 @@ def test_root_key_and_domain_key_are_replaced_without_a_lost_call(cluster):
         assert kms.decrypt(CiphertextBlob=sealed[key])["Plaintext"] == key.encode()
 
     with Load(call, workers=2, pause_s=0.01) as load:
-        assert "alone" in order(cluster, "root-key", "rotate")
-        assert "domain key 2" in order(cluster, "domain-key", "rotate")
-        wait_until(lambda: views(cluster)[REGION]["domain_keys"][0]["materials"] == 0, "materials have moved")
+        rotated = order(cluster, "root-key", "rotate")
+        assert "alone" in rotated and "domain key 2" in rotated
+        assert "domain key 3" in order(cluster, "domain-key", "rotate")
+        earlier = lambda: views(cluster)[REGION]["domain_keys"][:-1]
+        wait_until(lambda: all(key["materials"] == 0 for key in earlier()), "materials have moved")
     assert load.calls > 0 and not load.failures, load.failures[:3]
     assert len(lines(cluster)) == len(before) == 2 and lines(cluster) != before
 
@@ -56,7 +58,7 @@ def test_root_key_and_domain_key_are_replaced_without_a_lost_call(cluster):
     call(0, 0)
     # Import tokens, which are valid for a day, are the last that need the earlier domain key.
     cluster.advance_clock("25h")
-    wait_until(lambda: [key["version"] for key in views(cluster)[REGION]["domain_keys"]] == [2], "it is gone")
+    wait_until(lambda: [key["version"] for key in views(cluster)[REGION]["domain_keys"]] == [3], "it is gone")
     for number in range(len(keys)):
         call(0, number)
 

@@ -86,6 +86,24 @@ def test_a_node_without_tls_refuses_other_addresses_than_loopback_and_names_the_
     assert "`allow_plaintext_api = true`" in said
 
 
+def test_backups_on_the_disk_of_a_reachable_nodes_data_are_an_alarm(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site, socket.socket() as free:
+        [node] = site.nodes
+        free.bind(("", 0))
+        port = free.getsockname()[1]
+        free.close()
+        at = ["--admin", f"{node.host}:{port}", *site.at(node)[2:]]
+
+        def has_alarm():
+            node.kill()
+            site.start(node, flags=["--listen-cluster", f"0.0.0.0:{port}"])
+            return "allow_same_disk" in site.run("region", "status", *at, check=False).stdout
+
+        assert has_alarm()
+        node.config.write_text(node.config.read_text().replace("[backup]", "[backup]\nallow_same_disk = true"))
+        assert not has_alarm()
+
+
 def request_through_proxy(site, source, claimed):
     """Passes TLS through as a balancer at `source` would, and returns the status line."""
     host = site.nodes[0].host

@@ -133,7 +133,9 @@ def test_the_agent_writes_no_core_file(binary, request):
     agent = subprocess.Popen([binary, "agent", "--region=us-east-1", "--listen=127.0.145.11:0"], env=aws)
     request.addfinalizer(agent.wait)
     request.addfinalizer(agent.kill)
-    wait_until(lambda: resource.prlimit(agent.pid, resource.RLIMIT_CORE) == (0, 0), "the limit is set", timeout_s=10)
+    # Linux pipes a core file to a crash handler at every limit but 1.
+    limits = (int(resource.getrlimit(resource.RLIMIT_CORE)[1] != 0),) * 2
+    wait_until(lambda: resource.prlimit(agent.pid, resource.RLIMIT_CORE) == limits, "the limit is set", timeout_s=10)
 
 
 def test_an_existing_node_keeps_its_data_directory(deploy, tmp_path, monkeypatch):

@@ -134,7 +134,7 @@ def test_a_theft_is_recorded_by_a_run_that_continues_after_the_signing_key_has_c
         view = site.view(EAST)
         switch = {"new_signing_key": view["signing_key"], "old_domain_key": view["domain_keys"][-1]["version"]}
         journal.write_text(json.dumps(unfinished | {"switch": switch}))
-        site.run(*command, "--stolen")
+        assert "began before the theft" in site.fails(*command, "--stolen")
         # The routine rekey's keys were on the nodes before the theft was reported.
         new_keys = {"signing-key", "root-key", "domain-key", "key-material"}
         assert exposed(site) == {"issuer", "credential", "sessions", *new_keys}
@@ -147,7 +147,7 @@ def test_stolen_sessions_stay_listed_if_a_node_may_have_accepted_the_credential(
     with Production(tmp_path, scheduled_backups=False) as site:
         site.fails("secrets", "--stolen-kit")
         site.kill(WEST)
-        site.fails("secrets", "--acknowledge", "credential")
+        assert site.run("secrets", "--acknowledge", "credential", check=False).returncode == 3
         rekey(site, EAST)
         listed = {it["kind"]: it["regions"] for it in site.json("secrets", check=False)["exposed"]}
         assert "credential" not in listed and listed.get("sessions") == [EAST]

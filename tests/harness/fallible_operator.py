@@ -13,7 +13,7 @@ from typing import Any
 from harness import prediction
 from harness.cluster import wait_until
 from harness.operator_jobs import UNKNOWN_CLIENT, Operator
-from harness.production import EAST, WEST, WITNESS, Production, install, outcome
+from harness.production import EAST, WEST, WITNESS, Production, execute, install, outcome
 
 FALLIBLE_JOBS = ("evict", "renew", "use_any_kit", "change_policy", "work_while_down", "restore", "recover_twice")
 HAZARDS = ("evicted", "evicted key", "disabled", "deleted", "denied", "alias", "no witness")
@@ -31,15 +31,16 @@ class FallibleOperator(Operator):
         self.authorities = {site.kit: site.authority}
         self.copies: list[pathlib.Path] = []
         self.copy_backups()
-        site.before_command = self.interrupt
+        site.execute = self.execute
 
     def count(self, event: str) -> None:
         print(" ", event, flush=True)
         self.judge.checked[event] += 1
 
-    def interrupt(self, command: list[str], environment: dict[str, str]) -> None:
+    def execute(self, command: list[str], environment: dict[str, str]) -> subprocess.CompletedProcess[str]:
         if REPEATABLE.match(" ".join(command[1:])) and self.draw.random() >= 0.6:
             self.attempt(command, environment)
+        return execute(command, environment)
 
     def attempt(self, command: list[str], environment: dict[str, str]) -> bool:
         """Makes an attempt that is killed or meets the restart of a node. Returns whether it was still running."""
@@ -168,7 +169,7 @@ class FallibleOperator(Operator):
         site.kill(region)
         site.run("region", "promote", "--lost", region, "--to", other, "--kit", site.kit)
         command = ["restore", self.copies[-1], "--key", site.authority / "backup.key", *self.unseal]
-        command += ["--config", self.invite_again(region, other)]
+        command += ["--config", self.invite_again(region, other), *self.seal_choice]
         command += self.draw.sample(["--carry-keys", "--carry-denials"], self.draw.randrange(3))
         plan = site.json(*command, check=False)
         site.run(*command, "--confirm", region, "--plan", plan["plan"])
@@ -209,7 +210,7 @@ class FallibleOperator(Operator):
         output, copy = site.path("attempt"), self.draw.choice(self.copies)
         lost = [it for it in regions if it == WITNESS or any(copy.glob(f"{it}*"))]
         command = ["recover", copy, "--kit", self.draw.choice(list(self.authorities)), "--output", output]
-        command += ["--backup-to", hidden, *(f"--lost={site.placed(it)}" for it in lost)]
+        command += [*self.seal_choice, "--backup-to", hidden, *(f"--lost={site.placed(it)}" for it in lost)]
         if planned := site.run(*command, "--json", check=False).stdout:
             site.run(*command, "--confirm", json.loads(planned)["plan"]["id"], "--no-wait")
             site.adopt(output)
@@ -220,7 +221,7 @@ class FallibleOperator(Operator):
             assert not output.exists()
             self.count("refused")
         hidden.rename(site.backups)
-        site.recover(*regions, flags=["--history", history])
+        site.recover(*regions, flags=["--history", history, *self.seal_choice])
 
     def predict(self, hazards: Sequence[str] | None = None, lost: str = "") -> None:
         """Makes some mistakes, compares the forecast with a real loss, and repairs them."""

@@ -4,7 +4,8 @@
  *
  * Calls are counted across all threads and child processes, and each is appended to LOG as a line
  * "name<TAB>path". The exit of the command counts as the last call, so that there is a kill point
- * after the last change too. Exits with the command's status, or 128 + its signal.
+ * after the last change too. With KILL_POINTS_SEND in the environment, so does each write to a socket.
+ * Exits with the command's status, or 128 + its signal.
  *
  * It uses ptrace because LD_PRELOAD misses raw system calls, and strace's `-e inject` counts per
  * thread and per system call and cannot tell a file from a socket. */
@@ -93,6 +94,15 @@ static const char *file_change(pid_t thread, const struct __ptrace_syscall_info 
     return NULL;
 }
 
+static int is_send(pid_t thread, const struct __ptrace_syscall_info *info) {
+    char link[64];
+    struct stat found;
+    unsigned long call = info->entry.nr;
+    if (call != SYS_write && call != SYS_writev && call != SYS_sendto && call != SYS_sendmsg) return 0;
+    snprintf(link, sizeof link, "/proc/%d/fd/%d", thread, (int)info->entry.args[0]);
+    return info->entry.args[0] > 2 && stat(link, &found) == 0 && S_ISSOCK(found.st_mode);
+}
+
 static void fail(const char *what) {
     perror(what);
     exit(TRACER_FAILED);
@@ -129,6 +139,7 @@ int main(int count, char **words) {
             char path[PATH_MAX] = "";
             int is_exit = info.entry.nr == SYS_exit_group && thread == command;
             const char *name = is_exit ? "exit" : file_change(thread, &info, path);
+            if (!name && getenv("KILL_POINTS_SEND") && is_send(thread, &info)) name = "send";
             if (name) fprintf(log, "%s\t%s\n", name, path);
             if (name && --remaining == 0) {
                 is_killed = 1;

@@ -28,7 +28,7 @@ Command = Sequence[str | os.PathLike[str]]
 
 
 class Operation(NamedTuple):
-    """`name` is create, write, truncate, allocate, sync, chmod, chown, rename, link, remove, mkdir or exit."""
+    """`name` is create, write, truncate, allocate, sync, chmod, chown, rename, link, remove, mkdir, send or exit."""
 
     name: str
     # The new name for rename and link, as the command spelled it.
@@ -37,7 +37,10 @@ class Operation(NamedTuple):
 
 @dataclasses.dataclass
 class KillPoint:
-    """One run of a command that is killed just before file operation `number`; 0 never kills it."""
+    """One run of a command that is killed just before file operation `number`; 0 never kills it.
+
+    With `KILL_POINTS_SEND` in the command's environment, each write to a socket is an operation too.
+    """
 
     number: int
     killed: bool = False

@@ -114,6 +114,8 @@ class Operator:
             self.judge.add_key(region)
         self.judge.access_keys.append(site.create_user(EAST)[1])
         self.unseal = ["--passphrase-file", site.passphrase]
+        # An earlier job may have sealed the root key of a Region that is recovered.
+        self.seal_choice = ["--unsealed"]
         self.stop()
         self.revoke()
 
@@ -267,7 +269,7 @@ class Operator:
         site.kill(*regions)
         placed = [self.draw.choice([region, site.placed(region), site.placed(region)]) for region in regions]
         print("  recovers", *placed, *flags)
-        for lost in site.recover(*placed, flags=flags)["lost"]:
+        for lost in site.recover(*placed, flags=[*flags, *self.seal_choice])["lost"]:
             # A plan also names what an earlier job has left behind, and the replicas' policies.
             own = [it for it in lost["findings"] if "history" not in it and "stricter policy" not in it["detail"]]
             assert all(it["kind"] == "changed" for it in (own if self.is_fallible else lost["findings"])), lost
@@ -302,4 +304,4 @@ class Operator:
 
         wait_until(is_excluded, f"{region} reports its rollback", every_s=0)
         site.kill(region)
-        site.recover(region)
+        site.recover(region, flags=self.seal_choice)

@@ -39,6 +39,12 @@ def outcome(call: Callable[..., Any], **request: Any) -> str:
     return "ok"
 
 
+def execute(command: list[str], environment: dict[str, str]) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=240, check=False
+    )
+
+
 def findings(plan: Any) -> set[tuple[str, str, str]]:
     return {(lost["region"], it["kind"], it["item"]) for lost in plan["lost"] for it in lost["findings"]}
 
@@ -96,7 +102,7 @@ class Production:
         self.root, self.binary = root, binary
         # The Regions whose nodes run another program than the commands.
         self.binaries: dict[str, pathlib.Path] = {}
-        self.before_command: Callable[[list[str], dict[str, str]], None] = lambda *_: None
+        self.execute: Callable[[list[str], dict[str, str]], subprocess.CompletedProcess[str]] = execute
         # Earlier releases lack some of the barrier's metrics.
         self.settles = settle and binary == settings.BINARY
         # Not from the seed: tests with one seed run at the same time.
@@ -176,10 +182,7 @@ class Production:
     ) -> subprocess.CompletedProcess[str]:
         command, environment = self.command(*arguments, operator=operator)
         environment |= variables or {}
-        self.before_command(command, environment)
-        done = subprocess.run(
-            command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=240, check=False
-        )
+        done = self.execute(command, environment)
         assert not (check and done.returncode), f"{' '.join(command)}\n{done.stdout}{done.stderr}"
         return done
 

@@ -91,6 +91,7 @@ def read_status(recorder: Recorder, key: str) -> None:
     recorder.query("region upgrade", "--in", HOME)
     recorder.query("region registers", "--in", HOME, "--key", key)
     recorder.query("node compare", "--in", HOME)
+    recorder.run("node pin", "--in", HOME)
     question = ("--principal", ROOT, "--action", "kms:Decrypt", "--key", ALIAS, "--in", HOME)
     recorder.query("authz explain", *question)
     recorder.program.write("policy.json", json.dumps({"Version": "2012-10-17", "Statement": [DENY_ALL]}))
