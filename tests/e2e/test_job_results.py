@@ -319,7 +319,26 @@ def test_another_regions_key_files_are_neither_retired_to_nor_added(site):
     assert len(site.view(EAST)["members"]) == 1
 
     root_key = shutil.copy(foreign / "root.key", site.of(EAST)[0].directory)
-    assert f"pass --in {WEST}" in site.fails("root-key", "retire", "--file", root_key, "--in", EAST)
+    retire = ["root-key", "retire", "--file", root_key, "--in", EAST]
+    for flags in ([], site.at(site.of(EAST)[0])):
+        assert f"pass --in {WEST}" in site.fails(*retire, *flags)
+    before = site.view(EAST)["root_keys"]
+    site.kill(WEST)
+    done = site.run(*retire, check=False)
+    assert done.returncode == 3 and "may be another Region's" in done.stderr, done.stderr
+    assert site.view(EAST)["root_keys"] == before
+
+
+def test_a_node_at_its_configured_addresses_needs_the_signing_key_to_vote(binary, tmp_path):
+    with Production(tmp_path, {EAST: 3}, scheduled_backups=False) as site:
+        node = site.nodes[2]
+        site.run("node", "remove", node.number)
+        node.kill()
+        shutil.rmtree(node.directory / "data")
+        (node.directory / "signing.key").write_text("ab" * 32 + "\n")
+        site.start(node, wait=False)
+        assert "lacks the Region's present signing key" in site.fails("node", "add", node.number, "--promote")
+        assert sum(member["voter"] for member in site.view(EAST)["members"]) == 2
 
 
 def test_an_invited_region_takes_an_empty_node_after_a_rekey(site):

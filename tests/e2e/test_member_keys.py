@@ -194,3 +194,18 @@ def test_a_replacement_that_is_locked_is_not_done(site):
     assert "meridian root-key unlock" in site.fails("node", "replace", 3, "--in", EAST)
     site.run(*unlock(site))
     site.wait_ready(node)
+
+
+def test_damaged_pins_are_refused_with_advice_that_works(site):
+    pins = site.operator / "pins.json"
+    pins.write_text(pins.read_text()[:40])
+    assert "delete it and run `meridian node pin`" in site.fails(*unlock(site))
+    pins.unlink()
+    site.run("node", "pin", "--in", EAST)
+    site.run(*unlock(site))
+
+
+def test_the_new_kit_pins_nodes_that_still_have_the_old_authoritys_certificates(site):
+    site.fails("kit", "replace", "--kit", site.kit, "--output", new := site.path("replacement"))
+    pinned = site.run("node", "pin", "--in", EAST, "--kit", new / "recovery.kit", operator=new / "operator")
+    assert pinned.stdout.endswith("are pinned.\n")

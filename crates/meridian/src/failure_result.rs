@@ -304,7 +304,9 @@ fn procedure(error: &ProcedureError) -> ErrorClass {
 fn kit(error: &KitError) -> ErrorClass {
     use KitError as E;
     match error {
-        E::Damaged(_) | E::Sealed | E::NotOpened(_) | E::NoPublicPart => Unavailable,
+        E::Damaged(_) | E::Sealed | E::NotOpened(_) | E::NoBackupKey(_) | E::NoPublicPart => {
+            Unavailable
+        }
         E::Replaced
         | E::AuthorityReplaced(_)
         | E::AuthorityUnlisted(_)
@@ -318,7 +320,9 @@ fn kit(error: &KitError) -> ErrorClass {
 fn key(error: &KeyError) -> ErrorClass {
     use KeyError as E;
     match error {
-        E::NoPassphrase | E::NoShare(_) | E::NoRecoveryKey(_) => Unavailable,
+        E::NoPassphrase | E::NoShare(_) | E::NoRecoveryKey(_) | E::OwnerUnknown { .. } => {
+            Unavailable
+        }
         E::UnrelatedFile { .. }
         | E::OtherRegionsFile { .. }
         | E::OtherRotation { .. }
@@ -343,7 +347,6 @@ fn recovery(error: &RecoveryError) -> ErrorClass {
         E::Pki(_)
         | E::RootKey(_)
         | E::Archive(_)
-        | E::NoBackupKey(_)
         | E::LevelTooHigh(_)
         | E::NoPeer(_)
         | E::DiskUnreadable(..)

@@ -2,7 +2,8 @@
 
 use clap::Args;
 use kms_os::say;
-use kms_recovery::kit::create::{AssembledKit, assemble};
+use kms_procedures::kit::create::AssembledKit;
+use kms_recovery::kit::create::assemble;
 use meridian_local::layout::DataDir;
 use serde_json::json;
 use std::path::PathBuf;

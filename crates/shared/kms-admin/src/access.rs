@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::{
     AdminClient, AdminError, OperatorError,
+    deployment::DeploymentView,
     health::{Observations, check_one_copy},
     key_stop::RegionContact,
     node_file::Role,
@@ -143,6 +144,15 @@ impl Access {
             operator,
             ..self.clone()
         }
+    }
+
+    /// Returns access to every Region. If only one node is known, it supplies their addresses.
+    pub async fn with_all_regions(&self) -> Result<Self, OperatorError> {
+        let Way::Node(_) = self.way else {
+            return Ok(self.clone());
+        };
+        let view = DeploymentView::of(&mut self.leader(None).await?).await?;
+        Ok(Self::new(self.operator.clone(), view.contacts()))
     }
 
     /// Leaves out a Region that is known to be lost, so that nothing waits for it.

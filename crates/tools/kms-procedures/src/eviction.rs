@@ -127,14 +127,7 @@ impl Readmission {
     ) -> Result<Self, ProcedureError> {
         let mut home = None;
         let mut others = Vec::new();
-        // With --admin, no address of another Region is listed.
-        let access = &match access.regions().next() {
-            Some(_) => access.clone(),
-            None => {
-                let view = DeploymentView::of(&mut access.leader(None).await?).await?;
-                Access::new(access.operator().clone(), view.contacts())
-            }
-        };
+        let access = &access.with_all_regions().await?;
         let regions = serving::regions(access).await?;
         if regions.get(region).is_none_or(|it| it.is_witness) {
             return Err(ProcedureError::NotDataRegion(region.clone()));

@@ -1,6 +1,7 @@
 //! An open recovery kit, and what its keys can do.
 
 pub mod coverage;
+pub mod create;
 pub mod file;
 pub mod public;
 pub mod register;

@@ -64,9 +64,11 @@ impl<'a> Membership<'a> {
         let before = self.status().await?;
         let id = node.node;
         // A member's addresses cannot be corrected, but the node may only start during the call.
-        self.check_newcomer(&node, &before).await?;
-        self.add_learner(node.clone()).await?;
-        self.check_newcomer(&node, &before).await?;
+        if let Ok(own) = self.access.operator().whole_status(&node.cluster).await {
+            goal::check_newcomer(&node, &before, &own)?;
+        }
+        self.add_learner(node).await?;
+        self.check_learner(id).await?;
         let promoted = match as_voter {
             true => self.make_voter(id).await,
             false => Ok(()),
@@ -171,17 +173,30 @@ impl<'a> Membership<'a> {
         }
     }
 
-    async fn check_newcomer(
-        &self,
-        node: &messages::AddNodeRequest,
-        leader: &messages::NodeStatus,
-    ) -> Result<(), ProcedureError> {
-        match self.access.operator().whole_status(&node.cluster).await {
+    /// Asks the node at the addresses that the leader has recorded, which may be configured ones.
+    async fn check_learner(&mut self, node: NodeId) -> Result<(), ProcedureError> {
+        let leader = self.status().await?;
+        let member = leader.members.iter().find(|it| it.node == node).cloned();
+        let messages::Member { cluster, api, .. } =
+            member.ok_or(ProcedureError::NotMember(node))?;
+        let ask = || self.access.operator().whole_status(&cluster);
+        let mut own = ask().await;
+        // The pins may still have the key of its predecessor.
+        if own.is_err() && self.access.observe().await.is_ok() {
+            own = ask().await;
+        }
+        match own {
             Ok(own) => {
-                goal::check_api_address(node, &own).and(goal::check_signing_key(leader, &own))
+                let recorded = messages::AddNodeRequest { node, cluster, api };
+                goal::check_newcomer(&recorded, &leader, &own)
             }
-            // Only the leader has to reach it.
-            Err(_) => Ok(()),
+            Err(error) => {
+                let what = format!("node {node} has its API address and the Region's signing key");
+                self.report
+                    .remainders
+                    .push(Remainder::unchecked(&what, &error));
+                Ok(())
+            }
         }
     }
 

@@ -8,7 +8,11 @@ use kms_admin::{
     confirm::{ConfirmArgs, Cost},
     pins::{MemberPin, PinStore, PinnedClient, RegionPins},
 };
-use kms_os::{error::explain, table::escape_text};
+use kms_os::{
+    error::{explain, io_error},
+    file::read_to_string,
+    table::escape_text,
+};
 use kms_pki::TlsPeer;
 use kms_types::{NodeId, Region};
 
@@ -45,7 +49,12 @@ pub async fn pin(
 ) -> Result<ChangeReport, ProcedureError> {
     // It accepts the nodes that the pins refuse, and sends them no secret.
     let operator = match kit {
-        Some(kit) => kit.operator("")?,
+        // While a kit is replaced, the operator directory trusts two authorities.
+        Some(kit) => {
+            let path = access.folder().map(|it| it.join("ca.pem"));
+            let trusted = path.map(|it| read_to_string(&it).map_err(io_error("read", &it)));
+            kit.operator(&trusted.transpose()?.unwrap_or_default())?
+        }
         None => access.operator().clone().with_pins(PinStore::default()),
     };
     let leader = leader_status(&access.as_operator(operator.clone()), region).await?;
@@ -94,6 +103,7 @@ pub async fn pin(
                 losses: vec![loss],
                 name: hex::encode(&digest[..8]),
             })?;
+            // An earlier pin of a silent member may be a thief's. The others report its key.
             pins.update(|pins| pins.set(&region, shown));
             if !pins.is_stored() {
                 return Err(ProcedureError::NoPinFile);

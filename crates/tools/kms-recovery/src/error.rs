@@ -25,8 +25,6 @@ pub enum RecoveryError {
     Procedure(#[from] kms_procedures::ProcedureError),
     #[error("{0}")]
     Description(String),
-    #[error("`{}` has no backup.key: pass the key that decrypts the backups with --backup-key", .0.display())]
-    NoBackupKey(PathBuf),
     #[error(
         "a source is at feature level {0}, which this release does not support: use a later \
          release, or a backup from before the raise"

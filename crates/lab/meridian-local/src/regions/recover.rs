@@ -4,6 +4,7 @@ use kms_os::{
     error::{cannot_create, damaged},
     file::{private_dir, read_to_string},
 };
+use kms_procedures::kit::{create::from_key_files, file::KitSeal};
 use kms_types::{Incarnation, Region};
 use meridian_runner::own_program;
 use serde::Deserialize;
@@ -53,13 +54,8 @@ pub async fn recover(
     let kit = work.join("recovery.kit");
     let output = work.join("output");
     let flag = |name: &str, path: &Path| [OsString::from(name), path.into()];
-    let create = [
-        ["kit", "create"].map(OsString::from),
-        flag("--from", &dir.pki()),
-        flag("--backup-key", &dir.recovery_key()),
-        flag("--output", &kit),
-    ];
-    run(&region, create.as_flattened(), &[]).await?;
+    let keys = from_key_files(Some(&dir.pki()), &[dir.recovery_key()])?;
+    KitSeal::CLEAR.write(&keys.kit, &kit)?;
 
     let mut command: Vec<OsString> = ["recover", "--json", "--lost", region.as_str()]
         .map(Into::into)

@@ -15,6 +15,12 @@ pub enum KeyError {
     #[error("`{}` is the file of another Region: pass --in {}", path.display(), owner.escape_debug())]
     OtherRegionsFile { path: PathBuf, owner: String },
     #[error(
+        "nothing was retired: the Region does not know the keys in `{}`, which may be another \
+         Region's ({why}). Repeat the command when every Region responds",
+        path.display()
+    )]
+    OwnerUnknown { path: PathBuf, why: String },
+    #[error(
         "the Region also uses root key {key}, which `{}` lacks. Nothing was changed; first finish \
          that rotation with `meridian root-key retire` and the file that has this key",
         path.display()

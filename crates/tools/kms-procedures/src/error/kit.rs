@@ -15,6 +15,8 @@ pub enum KitError {
     Sealed,
     #[error("cannot open `{}`: the passphrase is wrong, shares are missing, or the file is damaged", .0.display())]
     NotOpened(PathBuf),
+    #[error("`{}` has no backup.key: pass the key that decrypts the backups with --backup-key", .0.display())]
+    NoBackupKey(PathBuf),
     #[error("this recovery kit has been replaced: use the one that `meridian kit replace` wrote")]
     Replaced,
     #[error("`{}` shows that this authority has been replaced: use the kit that `meridian kit \

@@ -102,6 +102,13 @@ impl Kit {
 }
 
 impl KitSeal {
+    /// No seal.
+    pub const CLEAR: Self = Self {
+        passphrase: None,
+        shares: None,
+        ask: || Err(KitError::Sealed.into()),
+    };
+
     /// Returns `false` for a kit that is written in clear.
     pub fn seals(&self) -> bool {
         self.passphrase.is_some() || self.shares.is_some()

@@ -51,12 +51,18 @@ pub(super) fn newest(statuses: &[NodeStatus]) -> Option<&NodeStatus> {
     statuses.iter().max_by_key(|it| it.last_applied_index)
 }
 
-/// Checks an API address against what the node at the cluster address says. Commands send requests
-/// there, and a recovery configures it. The host of the cluster address is known to be the node's.
-pub(super) fn check_api_address(
+/// `own` is the status of the node at the request's cluster address.
+pub(super) fn check_newcomer(
     request: &AddNodeRequest,
+    leader: &NodeStatus,
     own: &NodeStatus,
 ) -> Result<(), ProcedureError> {
+    check_api_address(request, own).and(check_signing_key(leader, own))
+}
+
+/// Checks an API address against what the node at the cluster address says. Commands send requests
+/// there, and a recovery configures it. The host of the cluster address is known to be the node's.
+fn check_api_address(request: &AddNodeRequest, own: &NodeStatus) -> Result<(), ProcedureError> {
     let Some(configured) = own.own_api.as_ref().filter(|_| own.node == request.node) else {
         return Ok(());
     };

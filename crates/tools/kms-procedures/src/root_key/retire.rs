@@ -8,7 +8,7 @@ use kms_os::system::OsEntropy;
 use kms_rootkey::{FileProvider, RootKeyProvider};
 use kms_types::Region;
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -66,17 +66,12 @@ pub async fn retire(
         return Err(KeyError::NewestKeyRetired { path }.into());
     }
     let keys = key_names(file)?;
+    let enroll = is_unrelated_on_all_nodes(access, &before, keep).await?;
     if RotationPlan::new(&keys, &before).is_none() {
-        // Two Regions with one root key would fall to one theft.
-        let (others, _) = ask_regions(access, None, TAKEN_UP_WITHIN).await;
-        if let Some(owner) = others
-            .iter()
-            .find(|it| RotationPlan::new(&keys, it).is_some())
-        {
-            let path = file.path().to_owned();
-            let owner = owner.region.clone();
-            return Err(KeyError::OtherRegionsFile { path, owner }.into());
-        }
+        let everywhere = access.with_all_regions().await?;
+        let (others, silence) = ask_regions(&everywhere, None, TAKEN_UP_WITHIN).await;
+        // Without an enrollment, the Region refuses the key itself.
+        check_has_no_owner(file.path(), &keys, &others, silence.filter(|_| enroll))?;
     }
     let journal = journal_of(file);
     let plan = Retirement::plan(keep.to_string(), &before.root_keys, journal.read()?);
@@ -84,7 +79,6 @@ pub async fn retire(
         path: file.path().to_owned(),
         region: before.region.clone(),
     })?;
-    let enroll = is_unrelated_on_all_nodes(access, &before, keep).await?;
     let limit = if enroll {
         TAKEN_UP_WITHIN
     } else {
@@ -105,6 +99,23 @@ pub async fn retire(
     let retired = plan.retire;
     show(RetirementReport { summary, retired });
     Ok(journal.remove()?)
+}
+
+/// Two Regions with one root key would fall to one theft.
+fn check_has_no_owner(
+    path: &Path,
+    keys: &[RecipientId],
+    regions: &[messages::NodeStatus],
+    silence: Option<String>,
+) -> Result<(), KeyError> {
+    let path = path.to_owned();
+    let mut regions = regions.iter();
+    let owner = regions.find(|it| RotationPlan::new(keys, it).is_some());
+    match (owner.map(|it| it.region.clone()), silence) {
+        (Some(owner), _) => Err(KeyError::OtherRegionsFile { path, owner }),
+        (None, Some(why)) => Err(KeyError::OwnerUnknown { path, why }),
+        (None, None) => Ok(()),
+    }
 }
 
 /// Older log entries hold the present domain key under the retired keys, so it is replaced too.
@@ -218,6 +229,27 @@ fn is_early(error: &ProcedureError) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::assert_matches;
+
+    #[test]
+    fn an_unknown_file_is_adopted_only_if_every_region_disowns_it() {
+        let [key, other] = [1, 2].map(|byte| RecipientId([byte; 16]));
+        let check = |used: RecipientId, silence: Option<&str>| {
+            let region = messages::NodeStatus {
+                root_keys: vec![used.to_string()],
+                ..Default::default()
+            };
+            check_has_no_owner(Path::new("a"), &[key], &[region], silence.map(Into::into))
+        };
+        assert_matches!(check(other, None), Ok(()));
+        assert_matches!(
+            check(other, Some("down")),
+            Err(KeyError::OwnerUnknown { .. })
+        );
+        for silence in [None, Some("down")] {
+            assert_matches!(check(key, silence), Err(KeyError::OtherRegionsFile { .. }));
+        }
+    }
 
     #[test]
     fn retiring_nothing_succeeds_only_for_the_interrupted_run_that_kept_this_key() {

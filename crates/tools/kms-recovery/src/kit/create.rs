@@ -2,8 +2,13 @@
 
 use kms_admin::{access::Contact, node_file::Role};
 use kms_os::error::damaged;
-use kms_pki::authority::{Authority, hosts::HostAuthority};
-use kms_procedures::{files, kit::Kit, recovery_key::read_seed};
+use kms_procedures::{
+    files,
+    kit::{
+        Kit,
+        create::{AssembledKit, from_key_files},
+    },
+};
 use std::path::{Path, PathBuf};
 
 use crate::{
@@ -13,54 +18,19 @@ use crate::{
     toml_file,
 };
 
-/// A kit that is not written yet.
-pub struct AssembledKit {
-    /// The kit.
-    pub kit: Kit,
-    /// Whether the files had no API authority, so that the kit has a new one.
-    pub has_new_api_authority: bool,
-}
-
-/// `from` is the output directory of `init`, or its `authority` directory.
+/// Adds the profiles of `configs`, and of the nodes in `from`, to the kit from these key files.
 pub fn assemble(
     from: Option<&Path>,
     backup_keys: &[PathBuf],
     configs: &[PathBuf],
 ) -> Result<AssembledKit, RecoveryError> {
-    let mut kit = Kit::generate(&[])?;
-    let mut keys = backup_keys.to_vec();
-    let mut found_configs = Vec::new();
-    let mut has_new_api_authority = true;
-    if let Some(from) = from {
-        let inner = from.join("authority");
-        let authority = if inner.is_dir() { &inner } else { from };
-        kit.authority = Authority::load(authority)?;
-        if authority.join("api-ca.key").exists() {
-            kit.api_authority = HostAuthority::load(authority)?;
-            has_new_api_authority = false;
-        }
-        let found = files::entries(authority)?.into_iter().filter(|path| {
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            ["backup.key", "recovery.key"].contains(&&*name) || name.starts_with("earlier-")
-        });
-        keys.splice(..0, found);
-        found_configs.extend(files::entries(from)?.iter().map(|dir| dir.join(CONFIG)));
-        found_configs.retain(|path| path.exists());
-        if from.join("operator").is_dir() {
-            kit.contacts = Contact::read_all(&from.join("operator"))?;
-        }
+    let mut assembled = from_key_files(from, backup_keys)?;
+    let directories = from.map(files::entries).transpose()?.unwrap_or_default();
+    let found = directories.iter().map(|dir| dir.join(CONFIG));
+    for path in found.filter(|it| it.exists()).chain(configs.to_vec()) {
+        add_profile(&mut assembled.kit, &directories::config_in(&path))?;
     }
-    let mut seeds = keys.iter().map(|path| read_seed(path));
-    let missing = || RecoveryError::NoBackupKey(from.map(Path::to_owned).unwrap_or_default());
-    kit.backup_seed = seeds.next().ok_or_else(missing)??;
-    kit.other_seeds = seeds.collect::<Result<_, _>>()?;
-    for path in found_configs.iter().chain(configs) {
-        add_profile(&mut kit, &directories::config_in(path))?;
-    }
-    Ok(AssembledKit {
-        kit,
-        has_new_api_authority,
-    })
+    Ok(assembled)
 }
 
 /// Adds the deployment, the addresses and the profile in a node's configuration.
