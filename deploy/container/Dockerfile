@@ -1,6 +1,6 @@
 # From the root of the repository:
 #   docker build -f deploy/container/Dockerfile -t meridian .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 # aws-lc builds C code.
 RUN apt-get update && apt-get install -y --no-install-recommends cmake python3 && rm -rf /var/lib/apt/lists/*
 WORKDIR /src

@@ -28,7 +28,7 @@ services:
       interval: 8760h
 
   tests:
-    image: node:22
+    image: node:26
     depends_on:
       kms:
         condition: service_healthy

@@ -16,13 +16,12 @@ TARGETS = ["--locked", "--workspace", "--all-targets"]
 def was_linted(artifact: dict[str, Any]) -> bool:
     """Clippy names its variable in the dependency file of each unit that it compiles."""
     output = pathlib.Path(artifact["filenames"][0])
-    name = artifact["target"]["name"].replace("-", "_")
-    # Cargo may report a hard link to the output, whose name lacks the unit's hash.
-    for directory in (output.parent, output.parent / "deps"):
-        for info in directory.glob(f"{name}-*.d"):
-            candidates = (info.with_suffix(""), info.with_name(f"lib{info.stem}.rlib"))
-            if any(path.exists() and path.samefile(output) for path in candidates):
-                return "env-dep:CLIPPY_ARGS" in info.read_text()
+    package = pathlib.Path(artifact["manifest_path"]).parent.name
+    # Cargo may report a hard link to the output, outside the unit's own directory.
+    profile = next(folder for folder in output.parents if folder.name == "debug")
+    for info in profile.glob(f"build/{package}/*/out/*.d"):
+        if any(path.samefile(output) for path in info.parent.iterdir()):
+            return "env-dep:CLIPPY_ARGS" in info.read_text()
     return False
 
 

@@ -8,7 +8,6 @@ import contextlib
 import hashlib
 import os
 import pathlib
-import re
 import shutil
 import subprocess
 import tempfile
@@ -22,7 +21,6 @@ COMPILER_FILES = ("tests/rustc",)
 MAX_ENTRIES = 4
 # Entries are filled from their predecessors, so units of replaced dependencies must expire.
 MAX_UNIT_AGE_S = 90 * 24 * 3600
-UNIT_HASH = re.compile(r"-([0-9a-f]{16})(?:\.|$)")
 
 
 def default_directory() -> pathlib.Path:
@@ -67,13 +65,10 @@ class DependencyCache:
     def restore(self) -> pathlib.Path | None:
         """Fills an unbuilt clone from this entry, or else from the newest one of the same toolchain."""
         candidates = sorted(self.directory.glob(f"{self.toolchain}-*"), key=modified_at)
-        if (self.profile / "deps").exists() or not candidates:
+        if (self.profile / "build").exists() or not candidates:
             return None
         source = self.entry if self.entry in candidates else candidates[-1]
-        self.profile.mkdir(parents=True, exist_ok=True)
-        # Fingerprints come last: cargo trusts a unit only when it has one, so an interrupted copy is harmless.
-        for part in ("deps", "build", ".fingerprint"):
-            shutil.copytree(source / part, self.profile / part, symlinks=True, dirs_exist_ok=True)
+        copy_units(source, self.profile, units_in(source))
         source.touch()
         return source
 
@@ -83,11 +78,9 @@ class DependencyCache:
         if units <= units_in(self.entry):
             return False
         self.directory.mkdir(parents=True, exist_ok=True)
-        hashes = {unit.rsplit("-", 1)[1] for unit in units}
         with tempfile.TemporaryDirectory(prefix=".partial-", dir=self.directory) as temporary:
             new = pathlib.Path(temporary) / "new"
-            for part in ("deps", "build", ".fingerprint"):
-                copy_units(self.profile / part, new / part, hashes)
+            copy_units(self.profile, new, units)
             if self.entry.exists():
                 self.entry.rename(pathlib.Path(temporary) / "old")
             new.rename(self.entry)
@@ -95,34 +88,30 @@ class DependencyCache:
             shutil.rmtree(outdated)
         return True
 
-    def third_party_units(self) -> set[str]:
-        """Returns the names of the recently compiled units of packages from a registry."""
+    def third_party_units(self) -> set[pathlib.Path]:
+        """Returns the recently compiled units of packages from a registry."""
         locked = [tomllib.loads((self.root / name).read_text())["package"] for name in LOCK_FILES]
         packages = {package["name"] for lock in locked for package in lock if "source" in package}
         oldest = time.time() - MAX_UNIT_AGE_S
         return {
             unit
             for unit in units_in(self.profile)
-            if unit.rsplit("-", 1)[0] in packages and modified_at(self.profile / ".fingerprint" / unit) > oldest
+            if unit.parent.name in packages and modified_at(self.profile / unit / "fingerprint") > oldest
         }
 
 
-def units_in(profile: pathlib.Path) -> set[str]:
-    """Returns the units that cargo has finished: it writes a unit's JSON fingerprint last."""
-    return {path.parent.name for path in profile.glob(".fingerprint/*/*.json")}
+def units_in(profile: pathlib.Path) -> set[pathlib.Path]:
+    """Returns `build/PACKAGE/HASH` of each unit that cargo has finished: it writes the JSON fingerprint last."""
+    return {path.parents[1].relative_to(profile) for path in profile.glob("build/*/*/fingerprint/*.json")}
 
 
-def copy_units(source: pathlib.Path, destination: pathlib.Path, hashes: set[str]) -> None:
-    """Copies the files of these units with their modification times, which cargo compares."""
-    destination.mkdir(parents=True)
-    for path in source.glob("*"):
-        unit_hash = UNIT_HASH.search(path.name)
-        if not unit_hash or unit_hash[1] not in hashes:
-            continue
-        if path.is_dir():
-            shutil.copytree(path, destination / path.name, symlinks=True)
-        else:
-            shutil.copy2(path, destination)
+def copy_units(source: pathlib.Path, destination: pathlib.Path, units: set[pathlib.Path]) -> None:
+    """Copies these units with their modification times, which cargo compares."""
+    for unit in units:
+        # The fingerprint comes last: cargo trusts a unit only when it has one, so an interrupted copy is harmless.
+        for part in sorted((source / unit).iterdir(), key=lambda part: part.name == "fingerprint"):
+            if part.is_dir():
+                shutil.copytree(part, destination / unit / part.name, symlinks=True, dirs_exist_ok=True)
 
 
 def digest(*parts: bytes) -> str:

@@ -11,7 +11,7 @@ import subprocess
 from harness import settings
 
 SOURCES = settings.ROOT / "tests" / "javascript"
-OLDEST_NODE = 20  # what the SDK asks for
+OLDEST_NODE = 26
 
 
 def missing() -> str | None:
@@ -21,7 +21,7 @@ def missing() -> str | None:
         return f"no npm: install Node.js {OLDEST_NODE} or later"
     version = subprocess.run(["node", "--version"], capture_output=True, text=True, timeout=60, check=True).stdout
     if int(version.lstrip("v").split(".")[0]) < OLDEST_NODE:
-        return f"the AWS SDK for JavaScript needs node {OLDEST_NODE} or later, not {version.strip()}"
+        return f"the JavaScript tests need node {OLDEST_NODE} or later, not {version.strip()}"
     return None
 
 

@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from ci import lint, skips
-from ci.dependency_cache import COMPILER_FILES, LOCK_FILES, DependencyCache
-from harness import javascript
+from ci.dependency_cache import COMPILER_FILES, LOCK_FILES, DependencyCache, units_in
+from harness import javascript, settings
 
 LOCK = '[[package]]\nname = "serde"\nsource = "registry"\n[[package]]\nname = "kms-state"\n'
 THEIRS, OURS = "0123456789abcdef", "fedcba9876543210"
@@ -32,16 +32,20 @@ def test_a_fresh_clone_gets_only_dependencies_of_the_same_compiler(tmp_path):
     built = clone(tmp_path, "built")
     assert built.restore() is None
     for package, unit in (("serde", THEIRS), ("kms-state", OURS)):
-        write(built.profile / ".fingerprint" / f"{package}-{unit}" / "lib.json")
-        write(built.profile / "deps" / f"lib{package}-{unit}.rlib")
+        write(built.profile / "build" / package / unit / "fingerprint" / "lib.json")
+        write(built.profile / "build" / package / unit / "out" / f"lib{package}-{unit}.rlib")
     assert built.save() and not built.save()
 
     for fresh in (clone(tmp_path, "same"), clone(tmp_path, "other-lock", lock=LOCK + "# changed\n")):
         assert fresh.restore() == built.entry
-        [copy] = (fresh.profile / "deps").iterdir()
+        [copy] = fresh.profile.glob("build/*/*/out/*")
         assert copy.name == f"libserde-{THEIRS}.rlib"
-        assert copy.stat().st_mtime_ns == (built.profile / "deps" / copy.name).stat().st_mtime_ns
+        assert copy.stat().st_mtime_ns == (built.profile / copy.relative_to(fresh.profile)).stat().st_mtime_ns
     assert clone(tmp_path, "other-compiler", compiler="-O").restore() is None
+
+
+def test_the_cache_finds_the_units_that_this_cargo_has_built():
+    assert "tokio" in {unit.parent.name for unit in units_in(settings.ROOT / "target" / "debug")}
 
 
 def test_only_listed_skips_are_allowed(tmp_path):

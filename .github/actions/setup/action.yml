@@ -7,7 +7,7 @@ runs:
       shell: bash
     - uses: actions/setup-node@v4
       with:
-        node-version: 22
+        node-version: 26
     - uses: mamba-org/setup-micromamba@v2
       with:
         micromamba-binary-path: /usr/local/bin/micromamba

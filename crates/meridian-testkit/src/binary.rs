@@ -38,15 +38,15 @@ fn first(candidates: Vec<PathBuf>) -> Result<PathBuf, Error> {
     }
 }
 
-/// A test runs as `target/PROFILE/deps/NAME-HASH`; a binary of the same build is
+/// A test runs in `target/PROFILE/build/PACKAGE/HASH/out`; a binary of the same build is
 /// `target/PROFILE/meridian`.
 fn built() -> Option<PathBuf> {
     let executable = env::current_exe().ok()?;
     let folder = executable.parent()?;
-    let profile = if folder.ends_with("deps") {
-        folder.parent()?
-    } else {
-        folder
+    let build = folder.ancestors().nth(3);
+    let profile = match build.filter(|it| it.ends_with("build") && folder.ends_with("out")) {
+        Some(build) => build.parent()?,
+        None => folder,
     };
     Some(profile.join(NAME))
 }
@@ -121,13 +121,11 @@ mod tests {
 
     #[test]
     fn a_build_is_looked_for_beside_the_tests() {
-        let expected = env::current_exe()
-            .unwrap()
-            .parent()
-            .unwrap()
-            .parent()
-            .unwrap()
-            .join("meridian");
-        assert_eq!(built(), Some(expected));
+        // Cargo locks the directory of each profile.
+        let program = built().unwrap();
+        assert!(
+            program.with_file_name(".cargo-lock").exists(),
+            "{program:?}"
+        );
     }
 }

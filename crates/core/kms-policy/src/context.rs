@@ -2,7 +2,7 @@
 //! absent.
 
 use kms_types::Timestamp;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::{cell::LazyCell, collections::BTreeMap, fmt, net::IpAddr};
 
 use crate::keys;
@@ -35,20 +35,20 @@ impl<F: FnOnce() -> Context> ContextSource for LazyCell<Context, F> {
 }
 
 /// In lower case, as UTF-8. Every call has some twenty, and those of AWS need no allocation.
-type Name = SmallVec<[u8; 32]>;
+type Name = SmallVec<u8, 32>;
 
 fn name(key: &str) -> Name {
     if !key.is_ascii() {
         return key.to_lowercase().into_bytes().into();
     }
-    let mut name = Name::from_slice(key.as_bytes());
+    let mut name = Name::from(key.as_bytes());
     name.make_ascii_lowercase();
     name
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Values {
-    values: SmallVec<[Value; 1]>,
+    values: SmallVec<Value, 1>,
     assumed: bool,
 }
 
@@ -81,7 +81,7 @@ impl Context {
     /// sees it absent (section 9.7).
     pub fn add_assumed(&mut self, key: &str, value: impl Into<Value>) {
         let values = Values {
-            values: smallvec![value.into()],
+            values: SmallVec::from([value.into()]),
             assumed: true,
         };
         self.keys.insert(name(key), values);

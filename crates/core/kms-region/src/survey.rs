@@ -75,7 +75,7 @@ impl Survey {
 
     /// Whose agreements are known here: a voter of the generation before knows its own.
     fn surveyed<'a>(&'a self, cx: &'a Context) -> impl Iterator<Item = &'a Region> {
-        let own = Some(&cx.region).filter(|_| cx.state.has_vote());
+        let own = cx.state.has_vote().then_some(&cx.region);
         let read = self.reading.iter().filter(|(_, reading)| reading.done);
         own.into_iter().chain(read.map(|(region, _)| region))
     }

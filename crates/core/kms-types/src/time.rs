@@ -72,7 +72,7 @@ impl Timestamp {
     /// Formats in UTC with a strftime pattern.
     pub fn format(self, pattern: &str) -> String {
         self.to_jiff()
-            .to_zoned(jiff::tz::TimeZone::UTC)
+            .to_zoned_datetime(jiff::tz::TimeZone::UTC)
             .strftime(pattern)
             .to_string()
     }

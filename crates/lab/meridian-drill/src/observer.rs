@@ -10,7 +10,6 @@ use serde::Serialize;
 use serde_json::Value;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     io,
     path::Path,
     sync::Arc,
@@ -176,7 +175,7 @@ impl Observer {
     }
 
     /// Shows the progress, until dropped.
-    pub async fn show_progress(&self) -> Infallible {
+    pub async fn show_progress(&self) -> ! {
         let mut ticks = tokio::time::interval(PROGRESS);
         loop {
             ticks.tick().await;

@@ -49,7 +49,7 @@ pub struct Record<'a> {
     event_id: RequestId,
     read_only: bool,
     #[serde(skip_serializing_if = "SmallVec::is_empty", serialize_with = "listed")]
-    resources: SmallVec<[Resource; 1]>,
+    resources: SmallVec<Resource, 1>,
     event_type: &'static str,
     management_event: bool,
     #[serde(skip_serializing_if = "Option::is_none")]

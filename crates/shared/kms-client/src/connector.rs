@@ -120,7 +120,7 @@ pub(crate) fn proxy_for(uri: &Uri, environment: &AwsEnvironment) -> Option<Inter
         .http(variable("http_proxy"))
         .https(variable("https_proxy"))
         .no(variable("no_proxy"));
-    matcher.build().intercept(uri).filter(|_| !is_local)
+    matcher.build_lossy().intercept(uri).filter(|_| !is_local)
 }
 
 /// Returns the host without the brackets of an IPv6 address.

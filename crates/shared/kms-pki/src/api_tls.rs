@@ -5,6 +5,8 @@
 //! Deliberately absent: who calls. A client certificate may be asked for to open a connection;
 //! SigV4 alone says whose request it is.
 
+mod public_ca;
+
 use parking_lot::{Mutex, RwLock};
 use rustls::{
     CipherSuite, ClientConfig, ConfigBuilder, NamedGroup, ProtocolVersion, RootCertStore,
@@ -39,8 +41,8 @@ pub struct TlsFiles {
     /// PEM file with CA certificates. If set, clients need a certificate from one of these CAs.
     #[serde(default)]
     pub client_ca: Option<PathBuf>,
-    /// A client certificate must match one of these host names. If empty, any name is accepted. Set
-    /// this if `client_ca` is a public CA, which issues certificates to anyone.
+    /// A client certificate must match one of these host names. If empty, any name is accepted.
+    /// Required if `client_ca` has a public CA.
     #[serde(default)]
     pub client_names: Vec<String>,
     /// Also serve plain HTTP on the same port.
@@ -74,6 +76,13 @@ pub enum ApiTlsError {
     /// The authorities of clients cannot be used.
     #[error("client_ca cannot be used: {0}")]
     ClientAuthority(#[from] VerifierBuilderError),
+    /// Anyone can get a certificate that the port would accept.
+    #[error(
+        "`{}` has a public CA, which issues certificates to anyone. Add `client_names = \
+         [\"HOST\"]` below `client_ca`, with the names in your clients' certificates",
+        .0.display()
+    )]
+    PublicClientAuthority(PathBuf),
 }
 
 /// The TLS of a port, with the newest files that were whole.
@@ -336,6 +345,9 @@ impl Contents {
             (Some(text), Some(path)) => {
                 let mut roots = RootCertStore::empty();
                 for authority in certificates(text, path)? {
+                    if files.client_names.is_empty() && public_ca::is_public(&authority) {
+                        return Err(ApiTlsError::PublicClientAuthority(path.clone()));
+                    }
                     roots.add(authority)?;
                 }
                 let verifier =

@@ -11,7 +11,10 @@ use kms_os::file::{PrivateFileError, read_secret};
 use rustls::{
     RootCertStore, ServerConfig,
     client::{WebPkiServerVerifier, danger::ServerCertVerifier},
-    crypto::aws_lc_rs::sign::any_supported_type,
+    crypto::{
+        CryptoProvider,
+        aws_lc_rs::{default_provider, sign::any_supported_type},
+    },
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::{VerifierBuilderError, WebPkiClientVerifier},
     sign::SigningKey,
@@ -109,12 +112,18 @@ impl TlsIdentity {
         let authorities = CertificateDer::pem_slice_iter(authority.as_bytes());
         roots.add_parsable_certificates(authorities.flatten());
         let roots = Arc::new(roots);
+        let provider = Arc::new(default_provider());
         Ok(Self {
             peer: TlsPeer::from_certificate(&own)?,
             signing_key: any_supported_type(&private).map_err(|_| TlsError::Pem("private key"))?,
             key: key_pin(&own)?,
-            server: Arc::new(server_config(roots.clone(), certificate, private)?),
-            server_chains: WebPkiServerVerifier::builder(roots).build()?,
+            server: Arc::new(server_config(
+                roots.clone(),
+                &provider,
+                certificate,
+                private,
+            )?),
+            server_chains: WebPkiServerVerifier::builder_with_provider(roots, provider).build()?,
             certificate: own,
             authority_pem: authority.to_owned(),
             certificate_pem: certificate.to_owned(),
@@ -186,12 +195,14 @@ impl TlsIdentity {
 /// Only callers with a certificate of the authority get in.
 fn server_config(
     roots: Arc<RootCertStore>,
+    provider: &Arc<CryptoProvider>,
     certificate: &str,
     key: PrivateKeyDer<'static>,
 ) -> Result<ServerConfig, TlsError> {
-    let callers = WebPkiClientVerifier::builder(roots).build()?;
+    let callers = WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).build()?;
     let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).flatten();
-    let mut config = ServerConfig::builder()
+    let mut config = ServerConfig::builder_with_provider(provider.clone())
+        .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(callers)
         .with_single_cert(chain.collect(), key)?;
     config.alpn_protocols = vec![b"h2".to_vec()];

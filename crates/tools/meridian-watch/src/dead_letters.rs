@@ -29,9 +29,9 @@ pub(crate) fn append(path: &Path, alert: &Value, reason: &str) -> Result<(), Fil
             )));
         }
         // A crash or a full disk may have left part of a line.
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         file.read_at(&mut last, length.saturating_sub(1))?;
-        let start = if last == [b'\n'] { "" } else { "\n" };
+        let start = if last == *b"\n" { "" } else { "\n" };
         file.write_all(escape_json(&format!("{start}{entry}\n")).as_bytes())?;
         file.sync_all()?;
         sync_parent(path)

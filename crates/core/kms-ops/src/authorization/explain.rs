@@ -301,7 +301,7 @@ fn service(view: &State, text: &str, key: Option<&str>) -> Option<Principal> {
 fn find_key(view: &State, caller: &Caller, text: &str) -> Result<Arc<Key>, ExplainError> {
     let id = match text.parse() {
         Ok(KeyRef::Id(id)) => Some(id),
-        Ok(KeyRef::Arn(arn)) => Some(arn.key).filter(|_| view.region() == Some(&arn.region)),
+        Ok(KeyRef::Arn(arn)) => (view.region() == Some(&arn.region)).then_some(arn.key),
         Ok(KeyRef::Alias(name)) => view
             .alias(caller.principal.account(), &name)
             .map(|alias| alias.target),

@@ -60,7 +60,7 @@ impl Notary {
             refused, is_full, ..
         } = claim;
         Admitted {
-            message: Some(message).filter(|_| !is_full),
+            message: (!is_full).then_some(message),
             refused,
         }
     }

@@ -64,10 +64,7 @@ fn every_data_region_follows_the_home_and_a_witness_does_not() {
     world.settle(3_000);
     assert_equal(&world, &["a", "b", "c"]);
     assert!(world.state("w").identity().is_empty());
-    assert_eq!(
-        document(&world, "c", "user-4").as_deref(),
-        Some("599").filter(|_| 599 % 7 == 4)
-    );
+    assert_eq!(document(&world, "c", "user-4").as_deref(), Some("599"));
     let status = world.site("b").machine.as_ref().unwrap().status().identity;
     assert_eq!(
         (status.home, status.sequence, status.lag),

@@ -8,9 +8,10 @@ use meridian_runner::mirror::mirror;
 use std::{
     collections::BTreeSet,
     fs::{self, File},
-    os::unix::fs::{DirBuilderExt, MetadataExt, symlink},
+    os::unix::fs::{DirBuilderExt, symlink},
     path::{Component, Path, PathBuf},
 };
+use walkdir::os::unix::MetadataExt;
 
 use super::{
     below,
@@ -57,7 +58,7 @@ pub(super) fn check_size(root: &Path) -> Result<(), Error> {
 
 /// Collects the entries, unless they exceed the limit.
 fn take(
-    entries: impl Iterator<Item = walkdir::Result<walkdir::DirEntry>>,
+    entries: impl Iterator<Item = Result<walkdir::DirEntry, walkdir::Error>>,
     (max_files, max_bytes): Size,
 ) -> Option<Vec<walkdir::DirEntry>> {
     let mut bytes = 0;

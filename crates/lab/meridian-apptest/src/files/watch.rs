@@ -7,9 +7,9 @@ use serde::Serialize;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
+use walkdir::os::unix::MetadataExt;
 
 use super::{
     Isolation,

@@ -15,7 +15,6 @@ use meridian_local::{
 use meridian_report::{Verdict, remove_reports};
 use std::{
     cell::OnceCell,
-    convert::Infallible,
     fs,
     io::{stderr, stdout},
     path::Path,
@@ -246,7 +245,7 @@ impl Runner<'_> {
     }
 
     /// The application's setup may create keys, which a promotion moves as well.
-    async fn note_new_keys(&self, observer: &Observer) -> Infallible {
+    async fn note_new_keys(&self, observer: &Observer) -> ! {
         if let Some((_, failback)) = self.running.get()
             && self.definition.application.exists()
         {

@@ -34,6 +34,7 @@ fn code<E: ProvideErrorMetadata + Debug, T: Debug>(answer: Result<T, SdkError<E>
     answer.unwrap_err().code().unwrap().to_owned()
 }
 
+#[expect(clippy::result_large_err, reason = "it is the SDK's own error")]
 async fn encrypt(client: &Client, key: &str) -> Result<Blob, SdkError<EncryptError>> {
     let sealed = client
         .encrypt()

@@ -78,7 +78,7 @@ pub(super) struct Builder {
 #[derive(Debug, Default)]
 struct Postings {
     /// Each with its hash. Most terms are the id of one event.
-    lists: Vec<(u64, SmallVec<[u32; 4]>)>,
+    lists: Vec<(u64, SmallVec<u32, 4>)>,
     /// Which list each hash has.
     places: HashMap<u64, usize>,
     /// The terms of the record before, with their lists. The next has mostly the same in the same
@@ -175,7 +175,7 @@ impl Builder {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut texts = Vec::new();
         let mut places = Vec::new();
-        let mut of_uses: HashMap<u64, SmallVec<[u32; 4]>> = HashMap::new();
+        let mut of_uses: HashMap<u64, SmallVec<u32, 4>> = HashMap::new();
         for (found, number) in self.uses.iter().zip(0_u32..) {
             let start = texts.len();
             // A use is maps of texts: it always encodes.
@@ -365,7 +365,8 @@ impl Index {
         let bytes = self
             .bytes
             .read(HEAD_BYTES, self.head.records * RECORD_BYTES)?;
-        let places = bytes.chunks_exact(RECORD_BYTES).map(|pair| {
+        let (pairs, _) = bytes.as_chunks::<RECORD_BYTES>();
+        let places = pairs.iter().map(|pair| {
             let (offset, time_s) = pair.split_at(4);
             Ok(Place {
                 offset: u32::from_le_bytes(array(offset)?).into(),
@@ -457,10 +458,10 @@ fn read_head(bytes: &Bytes) -> io::Result<(Head, u64)> {
         return Err(damaged());
     }
     let (indexed_bytes, numbers) = head.split_at(8);
-    let mut numbers = numbers.chunks_exact(4);
+    let mut numbers = numbers.as_chunks().0.iter();
     let mut next = || {
         let number = numbers.next().ok_or_else(damaged)?;
-        Ok::<_, io::Error>(u32::from_le_bytes(array(number)?))
+        Ok::<_, io::Error>(u32::from_le_bytes(*number))
     };
     let records = next()?;
     let first_s = match records {

@@ -131,7 +131,7 @@ fn count_deleted(found: &[Hash], remembered: &[Hash], announced: usize) -> usize
 
 /// Records with the same text are taken in their order. One more of them is no record of its own.
 fn known_among(found: &[Hash], remembered: &[Hash]) -> Vec<Known> {
-    let mut places: HashMap<&Hash, SmallVec<[usize; 2]>> = HashMap::new();
+    let mut places: HashMap<&Hash, SmallVec<usize, 2>> = HashMap::new();
     for (place, hash) in remembered.iter().enumerate().rev() {
         places.entry(hash).or_default().push(place);
     }

@@ -314,6 +314,7 @@ impl Group {
         Ok(())
     }
 
+    #[expect(clippy::result_large_err, reason = "it is openraft's own error")]
     async fn write_removal(&self, node: NodeId) -> Written {
         let raft = &self.core.raft;
         let members = raft.with_raft_state(|state| state.membership_state.effective().clone());

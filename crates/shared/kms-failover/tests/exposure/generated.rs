@@ -45,7 +45,7 @@ fn what_a_thief_can_use_is_listed_and_the_procedure_empties_the_list() {
             let is_replica = at != PRIMARY && world.record().is_member(&region(at));
             match below(8) {
                 0 | 1 => {
-                    let node_of = Some(at).filter(|_| below(4) > 0);
+                    let node_of = (below(4) > 0).then_some(at);
                     thief.regions.extend(node_of.map_or(regions, |at| vec![at]));
                     world.report(node_of, &responding);
                 }

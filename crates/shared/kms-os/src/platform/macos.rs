@@ -70,9 +70,8 @@ pub fn lock_port_group(group: u16, size: u16) -> io::Result<OwnedFd> {
 pub fn has_argument(pid: Pid, argument: &OsStr) -> bool {
     let pid = sysinfo::Pid::from_u32(pid.as_raw_nonzero().get().cast_unsigned());
     let system = read_processes(ProcessesToUpdate::Some(&[pid]));
-    system
-        .process(pid)
-        .is_some_and(|process| process.cmd().iter().any(|it| it == argument))
+    let process = system.as_ref().and_then(|it| it.process(pid));
+    process.is_some_and(|process| process.cmd().iter().any(|it| it == argument))
 }
 
 pub fn processes_with_variable(name: &str) -> Vec<(Pid, OsString)> {
@@ -85,22 +84,26 @@ pub fn processes_with_variable(name: &str) -> Vec<(Pid, OsString)> {
         ))
     };
     let system = read_processes(ProcessesToUpdate::All);
-    system.processes().values().filter_map(read).collect()
+    let processes = system.iter().flat_map(|it| it.processes().values());
+    processes.filter_map(read).collect()
 }
 
 pub fn machine_details() -> MachineDetails {
-    let mut system = System::new();
-    system.refresh_memory();
-    system.refresh_cpu_list(CpuRefreshKind::nothing());
+    let system = System::new().ok().map(|mut system| {
+        system.refresh_memory();
+        system.refresh_cpu_list(CpuRefreshKind::nothing());
+        system
+    });
+    let cpu = system.as_ref().and_then(|it| it.cpus().first());
     MachineDetails {
-        processor: system.cpus().first().map(|cpu| cpu.brand().to_owned()),
-        memory_mib: Some(system.total_memory() >> 20),
-        system: System::long_os_version(),
+        processor: cpu.map(|it| it.brand().to_owned()),
+        memory_mib: system.map(|it| it.total_memory() >> 20),
+        system: System::long_os_version().ok(),
     }
 }
 
 pub fn load_average() -> Option<f64> {
-    Some((System::load_average().one * 100.0).round() / 100.0)
+    Some((System::load_average().ok()?.one * 100.0).round() / 100.0)
 }
 
 pub fn is_start_awaited() -> bool {
@@ -177,14 +180,14 @@ impl ProgramFile {
     }
 }
 
-fn read_processes(which: ProcessesToUpdate<'_>) -> System {
+fn read_processes(which: ProcessesToUpdate<'_>) -> Option<System> {
     let details = ProcessRefreshKind::nothing()
         .without_tasks()
         .with_cmd(UpdateKind::Always)
         .with_environ(UpdateKind::Always);
-    let mut system = System::new();
+    let mut system = System::new().ok()?;
     system.refresh_processes_specifics(which, true, details);
-    system
+    Some(system)
 }
 
 fn unsupported<T>(reason: &str) -> io::Result<T> {

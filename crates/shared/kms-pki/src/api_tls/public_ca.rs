@@ -1,0 +1,74 @@
+//! Recognizes the certificate authorities that sell or give certificates to anyone.
+
+use x509_cert::{
+    Certificate,
+    der::{Decode, Encode},
+};
+
+/// Returns `true` for a root in Mozilla's list, and for an intermediate that one has issued.
+pub(super) fn is_public(certificate: &[u8]) -> bool {
+    Certificate::from_der(certificate).is_ok_and(|certificate| {
+        let content = certificate.tbs_certificate();
+        let names = [content.subject(), content.issuer()];
+        names.into_iter().flat_map(Encode::to_der).any(|name| {
+            // The list has each name without its outer tag and length.
+            let mut roots = webpki_roots::TLS_SERVER_ROOTS.iter();
+            roots.any(|root| name.ends_with(&root.subject))
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::api_tls::{ApiTlsError, Contents, TlsFiles};
+    use rcgen::{CertificateParams, CertifiedIssuer, DistinguishedName, DnType, DnValue, KeyPair};
+
+    fn named(common_name: &str) -> CertificateParams {
+        let mut params = CertificateParams::default();
+        params.distinguished_name = DistinguishedName::new();
+        for (kind, text) in [
+            (DnType::CountryName, "US"),
+            (DnType::OrganizationName, "Amazon"),
+            (DnType::CommonName, common_name),
+        ] {
+            let text = DnValue::PrintableString(text.try_into().unwrap());
+            params.distinguished_name.push(kind, text);
+        }
+        params
+    }
+
+    #[test]
+    fn a_public_root_or_its_intermediate_needs_client_names() {
+        let key = KeyPair::generate().unwrap();
+        let root = |name| CertifiedIssuer::self_signed(named(name), &key).unwrap();
+        let (public, private) = (root("Amazon Root CA 1"), root("Payments"));
+        let below = |root| named("Issuing").signed_by(&key, root).unwrap().pem();
+        for (authorities, is_public) in [
+            (private.pem(), false),
+            (below(&private), false),
+            (public.pem(), true),
+            (below(&public), true),
+            (private.pem() + &public.pem(), true),
+        ] {
+            let contents = Contents {
+                cert: private.pem().into(),
+                key: key.serialize_pem().into_bytes().into(),
+                client_ca: Some(authorities.into()),
+            };
+            let mut files = TlsFiles {
+                cert: "api.pem".into(),
+                key: "api.key".into(),
+                client_ca: Some("clients.pem".into()),
+                client_names: Vec::new(),
+                plain_http: false,
+            };
+            match contents.config(&files) {
+                Ok(_) => assert!(!is_public),
+                Err(ApiTlsError::PublicClientAuthority(_)) => assert!(is_public),
+                Err(other) => panic!("{other}"),
+            }
+            files.client_names.push("app.example.com".into());
+            contents.config(&files).unwrap();
+        }
+    }
+}
