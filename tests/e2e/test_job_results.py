@@ -323,9 +323,9 @@ def test_another_regions_key_files_are_neither_retired_to_nor_added(site):
     for flags in ([], site.at(site.of(EAST)[0])):
         assert f"pass --in {WEST}" in site.fails(*retire, *flags)
     before = site.view(EAST)["root_keys"]
+    wait_until(lambda: site.view(EAST)["own_root_key"] not in before, "the node reads the file")
     site.kill(WEST)
-    done = site.run(*retire, check=False)
-    assert done.returncode == 3 and "may be another Region's" in done.stderr, done.stderr
+    assert "may be another Region's" in site.fails(*retire)
     assert site.view(EAST)["root_keys"] == before
 
 
@@ -337,7 +337,8 @@ def test_a_node_at_its_configured_addresses_needs_the_signing_key_to_vote(binary
         shutil.rmtree(node.directory / "data")
         (node.directory / "signing.key").write_text("ab" * 32 + "\n")
         site.start(node, wait=False)
-        assert "lacks the Region's present signing key" in site.fails("node", "add", node.number, "--promote")
+        for command in (["add", node.number, "--promote"], ["promote", node.number]):
+            assert "lacks the Region's present signing key" in site.fails("node", *command)
         assert sum(member["voter"] for member in site.view(EAST)["members"]) == 2
 
 

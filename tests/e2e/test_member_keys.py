@@ -206,6 +206,8 @@ def test_damaged_pins_are_refused_with_advice_that_works(site):
 
 
 def test_the_new_kit_pins_nodes_that_still_have_the_old_authoritys_certificates(site):
+    outdated = shutil.copytree(site.operator, site.path("outdated"))
     site.fails("kit", "replace", "--kit", site.kit, "--output", new := site.path("replacement"))
-    pinned = site.run("node", "pin", "--in", EAST, "--kit", new / "recovery.kit", operator=new / "operator")
-    assert pinned.stdout.endswith("are pinned.\n")
+    pin = ["node", "pin", "--in", EAST, "--kit", new / "recovery.kit"]
+    assert site.run(*pin, operator=new / "operator").stdout.endswith("are pinned.\n")
+    assert "certificate" in site.fails(*pin, operator=outdated)

@@ -10,6 +10,7 @@ import subprocess
 import time
 import tomllib
 
+import botocore.httpsession
 import pytest
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
@@ -157,6 +158,8 @@ def test_a_recovered_region_keeps_its_client_authority_and_needs_a_new_seal(bina
         command = [*site.recover_command(EAST), "--output", output]
         said = site.fails(*command, "--confirm", site.json(*command, check=False)["plan"]["id"])
         assert "--unsealed" in said and "--client-ca" not in said and not output.exists()
+        public = ["--client-ca", botocore.httpsession.get_cert_path(True), "--waive", "api_tls.client_names"]
+        assert "is a public CA" in site.fails(*command, *public)
 
         site.recover(EAST, flags=["--new-passphrase-file", site.passphrase])
         [new] = site.nodes

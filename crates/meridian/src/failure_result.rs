@@ -325,6 +325,7 @@ fn key(error: &KeyError) -> ErrorClass {
         }
         E::UnrelatedFile { .. }
         | E::OtherRegionsFile { .. }
+        | E::RetiredElsewhere { .. }
         | E::OtherRotation { .. }
         | E::NothingToRetire { .. }
         | E::NewestKeyRetired { .. }
@@ -357,6 +358,7 @@ fn recovery(error: &RecoveryError) -> ErrorClass {
         | E::AlreadySealed(_)
         | E::KeyInClear(_)
         | E::NamesWithoutAuthority
+        | E::PublicAuthority
         | E::InUse(_)
         | E::NoSource(_)
         | E::SeveralHistories { .. }

@@ -7,6 +7,8 @@
 
 mod public_ca;
 
+pub use public_ca::has_public_ca;
+
 use parking_lot::{Mutex, RwLock};
 use rustls::{
     CipherSuite, ClientConfig, ConfigBuilder, NamedGroup, ProtocolVersion, RootCertStore,
@@ -343,11 +345,11 @@ impl Contents {
             .with_safe_default_protocol_versions()?;
         let config = match (&self.client_ca, &files.client_ca) {
             (Some(text), Some(path)) => {
+                if files.client_names.is_empty() && has_public_ca(text) {
+                    return Err(ApiTlsError::PublicClientAuthority(path.clone()));
+                }
                 let mut roots = RootCertStore::empty();
                 for authority in certificates(text, path)? {
-                    if files.client_names.is_empty() && public_ca::is_public(&authority) {
-                        return Err(ApiTlsError::PublicClientAuthority(path.clone()));
-                    }
                     roots.add(authority)?;
                 }
                 let verifier =

@@ -87,6 +87,8 @@ impl<'a> Membership<'a> {
     /// Makes a learner a voter. For a voter, it finishes an interrupted [`Self::add`].
     pub async fn promote(mut self, node: NodeId) -> Result<ChangeReport, ProcedureError> {
         let before = self.status().await?;
+        // A refused `add` leaves a learner.
+        self.check_learner(node).await?;
         self.make_voter(node).await?;
         self.readmit(node).await;
         self.announce(&before).await;
@@ -140,6 +142,7 @@ impl<'a> Membership<'a> {
         let added = async {
             self.add_learner(messages::AddNodeRequest { node, cluster, api })
                 .await?;
+            self.check_learner(node).await?;
             self.make_voter(node).await
         };
         let added = added.await.map_err(Box::new);

@@ -49,11 +49,14 @@ pub async fn pin(
 ) -> Result<ChangeReport, ProcedureError> {
     // It accepts the nodes that the pins refuse, and sends them no secret.
     let operator = match kit {
-        // While a kit is replaced, the operator directory trusts two authorities.
         Some(kit) => {
             let path = access.folder().map(|it| it.join("ca.pem"));
             let trusted = path.map(|it| read_to_string(&it).map_err(io_error("read", &it)));
-            kit.operator(&trusted.transpose()?.unwrap_or_default())?
+            // While a kit is replaced, the operator directory trusts two authorities. One that
+            // lacks the kit's is outdated, and its authority may be stolen.
+            let own = kit.authority.certificate_pem();
+            let both = trusted.transpose()?.filter(|it| it.contains(own.trim()));
+            kit.operator(&both.unwrap_or_default())?
         }
         None => access.operator().clone().with_pins(PinStore::default()),
     };

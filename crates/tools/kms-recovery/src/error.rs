@@ -68,6 +68,11 @@ pub enum RecoveryError {
     #[error("--client-name needs the authority of these clients: pass --client-ca")]
     NamesWithoutAuthority,
     #[error(
+        "the clients' authority is a public CA, which issues certificates to anyone: pass each \
+        client's name with --client-name, or --waive api_tls.client_ca"
+    )]
+    PublicAuthority,
+    #[error(
         "--carry-from and --drop-denials-of take a history that is left behind, and none is named `{0}`"
     )]
     UnknownDonor(String),

@@ -27,6 +27,16 @@ use crate::{
 };
 
 #[derive(Deserialize)]
+struct Planned {
+    plan: PlanId,
+}
+
+#[derive(Deserialize)]
+struct PlanId {
+    id: String,
+}
+
+#[derive(Deserialize)]
 struct WrittenConfig {
     voter: Vec<WrittenVoter>,
 }
@@ -73,13 +83,8 @@ pub async fn recover(
     if planned.stdout.is_empty() {
         return Err(failure(&region, &planned));
     }
-    let answer: serde_json::Value =
-        serde_json::from_slice(&planned.stdout).map_err(damaged(&output))?;
-    let id = answer
-        .pointer("/plan/id")
-        .and_then(|id| id.as_str())
-        .unwrap_or_default();
-    run(&region, &command, &["--confirm", id, "--no-wait"]).await?;
+    let Planned { plan } = serde_json::from_slice(&planned.stdout).map_err(damaged(&output))?;
+    run(&region, &command, &["--confirm", &plan.id, "--no-wait"]).await?;
 
     let plan = install(dir, lost, &output)?;
     control::request(dir, &Request::SetRegion { plan: plan.clone() }).await?;

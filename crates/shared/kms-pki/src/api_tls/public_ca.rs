@@ -1,12 +1,18 @@
 //! Recognizes the certificate authorities that sell or give certificates to anyone.
 
+use rustls::pki_types::{CertificateDer, pem::PemObject};
 use x509_cert::{
     Certificate,
     der::{Decode, Encode},
 };
 
-/// Returns `true` for a root in Mozilla's list, and for an intermediate that one has issued.
-pub(super) fn is_public(certificate: &[u8]) -> bool {
+/// Returns `true` if `pem` has a root in Mozilla's list, or an intermediate that one has issued.
+pub fn has_public_ca(pem: &[u8]) -> bool {
+    let mut certificates = CertificateDer::pem_slice_iter(pem).flatten();
+    certificates.any(|it| is_public(&it))
+}
+
+fn is_public(certificate: &[u8]) -> bool {
     Certificate::from_der(certificate).is_ok_and(|certificate| {
         let content = certificate.tbs_certificate();
         let names = [content.subject(), content.issuer()];
@@ -41,7 +47,8 @@ mod tests {
     fn a_public_root_or_its_intermediate_needs_client_names() {
         let key = KeyPair::generate().unwrap();
         let root = |name| CertifiedIssuer::self_signed(named(name), &key).unwrap();
-        let (public, private) = (root("Amazon Root CA 1"), root("Payments"));
+        let public = root("Amazon Root CA 1");
+        let private = root("Payments");
         let below = |root| named("Issuing").signed_by(&key, root).unwrap().pem();
         for (authorities, is_public) in [
             (private.pem(), false),

@@ -15,6 +15,12 @@ pub enum KeyError {
     #[error("`{}` is the file of another Region: pass --in {}", path.display(), owner.escape_debug())]
     OtherRegionsFile { path: PathBuf, owner: String },
     #[error(
+        "another Region has retired the newest key in `{}`. Nothing was changed; give the nodes \
+         their own Region's file",
+        path.display()
+    )]
+    RetiredElsewhere { path: PathBuf },
+    #[error(
         "nothing was retired: the Region does not know the keys in `{}`, which may be another \
          Region's ({why}). Repeat the command when every Region responds",
         path.display()

@@ -71,7 +71,8 @@ pub async fn retire(
         let everywhere = access.with_all_regions().await?;
         let (others, silence) = ask_regions(&everywhere, None, TAKEN_UP_WITHIN).await;
         // Without an enrollment, the Region refuses the key itself.
-        check_has_no_owner(file.path(), &keys, &others, silence.filter(|_| enroll))?;
+        let silence = silence.filter(|_| enroll);
+        check_has_no_owner(file.path(), &keys, keep, &others, silence)?;
     }
     let journal = journal_of(file);
     let plan = Retirement::plan(keep.to_string(), &before.root_keys, journal.read()?);
@@ -105,14 +106,18 @@ pub async fn retire(
 fn check_has_no_owner(
     path: &Path,
     keys: &[RecipientId],
+    keep: RecipientId,
     regions: &[messages::NodeStatus],
     silence: Option<String>,
 ) -> Result<(), KeyError> {
     let path = path.to_owned();
+    let mut retired = regions.iter().flat_map(|it| &it.retired_root_keys);
+    let is_retired = retired.any(|it| *it == keep.to_string());
     let mut regions = regions.iter();
     let owner = regions.find(|it| RotationPlan::new(keys, it).is_some());
     match (owner.map(|it| it.region.clone()), silence) {
         (Some(owner), _) => Err(KeyError::OtherRegionsFile { path, owner }),
+        (None, _) if is_retired => Err(KeyError::RetiredElsewhere { path }),
         (None, Some(why)) => Err(KeyError::OwnerUnknown { path, why }),
         (None, None) => Ok(()),
     }
@@ -239,7 +244,13 @@ mod tests {
                 root_keys: vec![used.to_string()],
                 ..Default::default()
             };
-            check_has_no_owner(Path::new("a"), &[key], &[region], silence.map(Into::into))
+            check_has_no_owner(
+                Path::new("a"),
+                &[key],
+                key,
+                &[region],
+                silence.map(Into::into),
+            )
         };
         assert_matches!(check(other, None), Ok(()));
         assert_matches!(
@@ -249,6 +260,12 @@ mod tests {
         for silence in [None, Some("down")] {
             assert_matches!(check(key, silence), Err(KeyError::OtherRegionsFile { .. }));
         }
+        let former = messages::NodeStatus {
+            retired_root_keys: vec![key.to_string()],
+            ..Default::default()
+        };
+        let adopted = check_has_no_owner(Path::new("a"), &[key], key, &[former], None);
+        assert_matches!(adopted, Err(KeyError::RetiredElsewhere { .. }));
     }
 
     #[test]

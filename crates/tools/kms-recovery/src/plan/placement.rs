@@ -2,6 +2,7 @@
 
 use kms_admin::node_file::Member;
 use kms_os::net::with_port;
+use kms_pki::api_tls::has_public_ca;
 use kms_procedures::kit::Kit;
 use kms_state::{Directory, RegionRole};
 use kms_types::Region;
@@ -144,6 +145,11 @@ impl Plan {
         let has_api = !is_witness && !request.rehearse;
         if has_api && restrictions.client_ca.is_none() && !request.client_names.is_empty() {
             return Err(RecoveryError::NamesWithoutAuthority);
+        }
+        // Such nodes would refuse to start.
+        let authority = restrictions.client_ca.as_deref().unwrap_or_default();
+        if has_api && restrictions.client_names.is_empty() && has_public_ca(authority.as_bytes()) {
+            return Err(RecoveryError::PublicAuthority);
         }
         Ok(RegionPlan {
             unmet: match has_api {
