@@ -152,7 +152,7 @@ def test_a_failing_or_hanging_webhook_loses_nothing(cluster, tmp_path):
     key, flags = watched_key(kms, tmp_path)
     headers = tmp_path / "headers"
     headers.touch(0o600)
-    headers.write_text("Authorization: Bearer secret\r\n")
+    headers.write_text("Authorization: Bearer secret\r\nTitle: Schlüssel\r\n")
     tls = make_tls(tmp_path / "ca.pem", tmp_path / "server.pem", "localhost")
     flags += ["--webhook-headers", headers, "--webhook-timeout", "1s", "--webhook-ca", tmp_path / "ca.pem"]
     with Webhook(tls) as hook, Watcher(cluster, tmp_path, *flags, "--webhook", hook.url) as watcher:

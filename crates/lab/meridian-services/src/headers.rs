@@ -36,8 +36,8 @@ impl HeadersExt for HeaderMap {
             )
         };
         let name: HeaderName = name.parse().map_err(|_| invalid())?;
-        self.try_insert(name, value.parse().map_err(|_| invalid())?)
-            .map_err(|_| invalid())?;
+        let value = value.as_bytes().try_into().map_err(|_| invalid())?;
+        self.try_insert(name, value).map_err(|_| invalid())?;
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! The KMS calls that services make.
 
 use http::Request;
+use kms_client::KeyMetadata;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -223,19 +224,19 @@ impl Kms<'_> {
         format!("{caller:?} {} {ttl_ms} {subject}", self.context.region)
     }
 
-    pub(crate) async fn describe(&self, key: &str) -> Result<Value> {
-        Ok(self
-            .call("DescribeKey", json!({ "KeyId": key }))
-            .await?
-            .member("KeyMetadata")
-            .clone())
+    pub(crate) async fn describe(&self, key: &str) -> Result<KeyMetadata> {
+        let response = self.call("DescribeKey", json!({ "KeyId": key })).await?;
+        KeyMetadata::parse(&response).map_err(Error::internal)
     }
 
     /// Returns the ARN of `key`, which must be a symmetric encryption key.
     pub(crate) async fn resolve(&self, key: &str) -> Result<String> {
         let metadata = self.describe(key).await?;
-        match (metadata.text("Arn"), metadata.text("KeySpec")) {
-            (arn, "SYMMETRIC_DEFAULT") => Ok(arn.to_owned()),
+        match (
+            metadata.arn,
+            metadata.key_spec.as_deref().unwrap_or_default(),
+        ) {
+            (arn, "SYMMETRIC_DEFAULT") => Ok(arn),
             (arn, spec) => Err(Error::Kms(KmsError {
                 code: "InvalidKeyUsageException".to_owned(),
                 message: format!("{arn} key spec is {spec} which is not valid for this operation."),
@@ -250,7 +251,7 @@ impl Kms<'_> {
             .describe(key)
             .await
             .split_kms()?
-            .is_ok_and(|metadata| metadata.text("KeyManager") == "AWS"))
+            .is_ok_and(|metadata| metadata.key_manager.as_deref() == Some("AWS")))
     }
 
     /// Grants the service `operations` on a key, for one encryption context.

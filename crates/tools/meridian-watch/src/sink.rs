@@ -159,7 +159,7 @@ fn read_headers(path: &Path) -> Result<HeaderMap, Error> {
         }
         let added = text.split_once(':').and_then(|(name, value)| {
             let name: HeaderName = name.trim().parse().ok()?;
-            let value: HeaderValue = value.trim().parse().ok()?;
+            let value = HeaderValue::from_bytes(value.trim().as_bytes()).ok()?;
             headers.try_append(name, value).ok()
         });
         added.ok_or_else(|| Error::InvalidHeader {

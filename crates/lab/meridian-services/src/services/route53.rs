@@ -209,7 +209,8 @@ impl HostedZone {
             .describe(arn)
             .await
             .map_kms(invalid_key)?;
-        if [metadata.text("KeySpec"), metadata.text("KeyUsage")] != ["ECC_NIST_P256", "SIGN_VERIFY"]
+        if metadata.key_spec.as_deref() != Some("ECC_NIST_P256")
+            || metadata.key_usage.as_deref() != Some("SIGN_VERIFY")
         {
             return Err(Error::client(
                 "InvalidKMSArn",
@@ -217,12 +218,12 @@ impl HostedZone {
             ));
         }
         // The request may have named it by an alias.
-        zone.check_addition(name, metadata.text("Arn"))?;
+        zone.check_addition(name, &metadata.arn)?;
         let now = self.context.now.to_rfc3339();
         let mut key = SigningKey {
             name: name.to_owned(),
             caller_reference: input.text("CallerReference").to_owned(),
-            key_arn: metadata.text("Arn").to_owned(),
+            key_arn: metadata.arn,
             public_key: Vec::new(),
             status,
             created: now.clone(),

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http::Response;
+use kms_client::KeyMetadata;
 use serde_json::{Value, json};
 
 use super::{IDS, Relay, adoption, in_time, is_read};
@@ -141,7 +142,5 @@ async fn create_stand_in(context: &Context) -> Result<String> {
 }
 
 fn created_id(output: &Value) -> Result<String> {
-    let id = output.member("KeyMetadata").non_empty("KeyId");
-    id.map(str::to_owned)
-        .ok_or_else(|| Error::Internal("CreateKey returned no id".into()))
+    Ok(KeyMetadata::parse(output).map_err(Error::internal)?.key_id)
 }
