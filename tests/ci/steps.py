@@ -268,8 +268,6 @@ def environment(level: Level, seed: int) -> dict[str, str]:
     defaults = {
         "CARGO_TERM_COLOR": "always" if sys.stdout.isatty() else "never",
         "MERIDIAN_BINARY": str(ROOT / "target" / "debug" / "meridian"),
-        # Hundreds of nodes live for seconds: clearing huge pages for them is a tenth of their time.
-        "MIMALLOC_ALLOW_THP": "0",
         "RUSTC_WRAPPER": str(ROOT / "tests" / "rustc"),
     }
     variables = defaults | dict(os.environ)

@@ -29,7 +29,6 @@ def environment(directory: pathlib.Path) -> dict[str, str]:
         "TMPDIR": str(directory / "tmp"),
         "MERIDIAN_TEST_OWNER": str(directory),
         "AWS_EC2_METADATA_DISABLED": "true",
-        "MIMALLOC_ALLOW_THP": "0",
     }
 
 

@@ -22,7 +22,7 @@ def help_text(*command: str) -> str:
     # Help shows the values of environment variables, and wraps at the width of any terminal.
     result = subprocess.run(
         [str(settings.BINARY), *command, "--help"],
-        env={"COLUMNS": "100", "MIMALLOC_ALLOW_THP": "0"},
+        env={"COLUMNS": "100"},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,

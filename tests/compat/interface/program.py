@@ -13,7 +13,6 @@ class Program:
         self.env = {
             "PATH": os.environ["PATH"],
             "HOME": str(directory),
-            "MIMALLOC_ALLOW_THP": "0",
             "AWS_EC2_METADATA_DISABLED": "true",
             "AWS_ENDPOINT_URL": "http://127.0.0.1:1",
             "AWS_ACCESS_KEY_ID": "test",

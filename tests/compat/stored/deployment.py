@@ -30,7 +30,7 @@ class Deployment(abc.ABC):
     def __init__(self, directory: pathlib.Path, binary: pathlib.Path, clock: Clock) -> None:
         self.directory, self.binary, self.clock = directory, binary.absolute(), clock
         self.log = directory.with_name(f"{directory.name}.log")
-        self.environment = {"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true", "MIMALLOC_ALLOW_THP": "0"}
+        self.environment = {"PATH": os.environ["PATH"], "AWS_EC2_METADATA_DISABLED": "true"}
         # The temporary directory is on tmpfs on many systems.
         self.environment |= {"MERIDIAN_ALLOW_VOLATILE_DATA_DIR": "1", **clock.environment}
         self._process: subprocess.Popen[bytes] | None = None
