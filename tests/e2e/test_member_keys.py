@@ -207,7 +207,8 @@ def test_damaged_pins_are_refused_with_advice_that_works(site):
 
 def test_the_new_kit_pins_nodes_that_still_have_the_old_authoritys_certificates(site):
     outdated = shutil.copytree(site.operator, site.path("outdated"))
-    site.fails("kit", "replace", "--kit", site.kit, "--output", new := site.path("replacement"))
+    new = site.path("replacement")
+    assert "Copy the files" in site.fails("kit", "replace", "--kit", site.kit, "--output", new)
     pin = ["node", "pin", "--in", EAST, "--kit", new / "recovery.kit"]
     assert site.run(*pin, operator=new / "operator").stdout.endswith("are pinned.\n")
     assert "certificate" in site.fails(*pin, operator=outdated)

@@ -145,7 +145,7 @@ impl fmt::Debug for Authority {
 impl Authority {
     /// A new authority with a fresh ECDSA P-256 key.
     pub fn generate(now: Timestamp) -> Result<Self, PkiError> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let mut params = authority_params();
         set_validity(&mut params, now, AUTHORITY_DAYS)?;
         // The time of day tells which of two authorities of one day is the successor.
@@ -230,7 +230,7 @@ impl Authority {
     }
 
     fn issue(&self, peer: &TlsPeer, now: Timestamp) -> Result<Issued, PkiError> {
-        self.certify(peer, KeyPair::generate()?, now)
+        self.certify(peer, new_key()?, now)
     }
 
     fn certify(&self, peer: &TlsPeer, key: KeyPair, now: Timestamp) -> Result<Issued, PkiError> {
@@ -255,6 +255,11 @@ impl rcgen::PublicKeyData for P256Point {
     fn algorithm(&self) -> &'static rcgen::SignatureAlgorithm {
         &rcgen::PKCS_ECDSA_P256_SHA256
     }
+}
+
+/// Names the curve, because rcgen's default varies, and [`Authority::recertify`] knows no other.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 fn leaf_params(peer: &TlsPeer) -> Result<CertificateParams, PkiError> {
@@ -359,6 +364,17 @@ mod tests {
     fn identity(issued: &Issued) -> TlsPeer {
         let der = CertificateDer::from_pem_slice(issued.certificate_pem.as_bytes()).unwrap();
         TlsPeer::from_certificate(&der).unwrap()
+    }
+
+    #[test]
+    fn a_new_authority_certifies_the_key_that_a_node_has() {
+        let [old, new] = [(); 2].map(|()| Authority::generate(NOW).unwrap());
+        let issued = old.issue_node(&"us-east-1".parse().unwrap(), 1, NOW);
+        let issued = issued.unwrap();
+        let pem = new.recertify(&identity(&issued), &issued.certificate_pem, NOW);
+        let keys = [pem.unwrap(), issued.certificate_pem];
+        let [after, before] = keys.map(|it| crate::validity::public_key_of(&it).unwrap());
+        assert_eq!(after, before);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use x509_cert::{
     ext::pkix::{SubjectAltName, name::GeneralName},
 };
 
-use super::{AUTHORITY_DAYS, Issued, LEAF_DAYS, PkiError, file_error, set_validity};
+use super::{AUTHORITY_DAYS, Issued, LEAF_DAYS, PkiError, file_error, new_key, set_validity};
 use crate::validity::begin_of;
 
 const AUTHORITY_NAME: &str = "Meridian API authority";
@@ -45,7 +45,7 @@ impl fmt::Debug for HostAuthority {
 impl HostAuthority {
     /// For these hosts, names or addresses.
     pub fn generate(hosts: &[String], now: Timestamp) -> Result<Self, PkiError> {
-        Self::limited_to(hosts, Vec::new(), KeyPair::generate()?, now)
+        Self::limited_to(hosts, Vec::new(), new_key()?, now)
     }
 
     /// Returns an authority with the same key that can also certify future nodes: these hosts,
@@ -217,7 +217,7 @@ pub(super) fn issue(
     names: Vec<String>,
     now: Timestamp,
 ) -> Result<Issued, PkiError> {
-    certify(authority, common_name, names, KeyPair::generate()?, now)
+    certify(authority, common_name, names, new_key()?, now)
 }
 
 fn certify(

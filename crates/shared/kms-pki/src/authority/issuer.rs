@@ -14,7 +14,8 @@ use rustls::pki_types::{CertificateDer, pem::PemObject};
 use std::{fmt, path::Path};
 
 use super::{
-    AUTHORITY_DAYS, Authority, Issued, PkiError, leaf_params, read, set_dates, set_validity,
+    AUTHORITY_DAYS, Authority, Issued, PkiError, leaf_params, new_key, read, set_dates,
+    set_validity,
 };
 use crate::{
     TlsPeer, end_of_certificate,
@@ -41,7 +42,7 @@ impl fmt::Debug for RegionIssuer {
 impl Authority {
     /// An issuer for a Region's nodes, and for no other name.
     pub fn issue_issuer(&self, region: &Region, now: Timestamp) -> Result<Issued, PkiError> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let mut params = issuer_params(region);
         set_validity(&mut params, now, AUTHORITY_DAYS)?;
         Ok(Issued {

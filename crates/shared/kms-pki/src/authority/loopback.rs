@@ -7,7 +7,7 @@ use kms_types::Timestamp;
 use rcgen::{CertificateParams, CidrSubnet, GeneralSubtree, Issuer, KeyPair};
 use std::{fs, path::Path};
 
-use super::{AUTHORITY_DAYS, Issued, PkiError, hosts, read, set_validity};
+use super::{AUTHORITY_DAYS, Issued, PkiError, hosts, new_key, read, set_validity};
 
 /// What an API port of a local cluster can be called by. Some clients take no address, and some of
 /// these no name without a dot.
@@ -50,7 +50,7 @@ pub fn renew(dir: &Path, more: &[String], now: Timestamp) -> Result<(), PkiError
 }
 
 fn create_authority(dir: &Path, more: &[String], now: Timestamp) -> Result<(), PkiError> {
-    let key = KeyPair::generate()?;
+    let key = new_key()?;
     let mut params = authority_params(more);
     set_validity(&mut params, now, AUTHORITY_DAYS)?;
     // Of other names, or left by a start that was cut off between the two files.
