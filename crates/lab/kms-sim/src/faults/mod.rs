@@ -266,6 +266,10 @@ impl Faults {
             // A power cut that has not happened yet would be a new fault.
             host.disk.disarm();
             host.disk.set_full(false);
+            // A failed write does not end every process, but a real power cut does.
+            if host.disk.is_failing() {
+                host.cut_power();
+            }
             host.disk.set_speed(crate::disk::DiskSpeed::FAST);
             host.skew_ms.store(0, Ordering::Relaxed);
             start::start(host, log)?;
