@@ -76,6 +76,16 @@ def test_the_audit_record_tells_how_the_call_was_encrypted(cluster, kms):
     assert "tlsDetails" not in record(cluster, gateway(cluster, HOME).list_keys())
 
 
+def test_a_client_gets_p384_only_if_it_offers_no_faster_group(cluster, environment):
+    port = urllib.parse.urlsplit(cluster.api(HOME, 1)).port
+    details = record(cluster, encrypted(f"https://localhost:{port}", environment).list_keys())["tlsDetails"]
+    assert details["keyExchange"] in ("x25519", "X25519MLKEM768")
+    context = ssl.create_default_context(cafile=environment["AWS_CA_BUNDLE"])
+    context.set_ecdh_curve("secp384r1")
+    with context.wrap_socket(socket.create_connection(("127.0.0.1", port)), server_hostname="localhost") as stream:
+        assert stream.version() == "TLSv1.3"
+
+
 @pytest.mark.slow
 def test_the_aws_cli(environment):
     scripts = sysconfig.get_path("scripts")

@@ -14,9 +14,15 @@ use rustls::{
     CipherSuite, ClientConfig, ConfigBuilder, NamedGroup, ProtocolVersion, RootCertStore,
     ServerConfig, ServerConnection,
     client::{WantsClientCert, verify_server_name},
-    crypto::{CryptoProvider, aws_lc_rs},
+    crypto::{
+        CryptoProvider, SupportedKxGroup,
+        aws_lc_rs::{
+            self,
+            kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768},
+        },
+    },
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
-    server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier},
+    server::{Acceptor, ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier},
 };
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
@@ -29,7 +35,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
 };
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 use zeroize::Zeroizing;
 
 /// What a port speaks TLS with.
@@ -90,7 +96,7 @@ pub enum ApiTlsError {
 /// The TLS of a port, with the newest files that were whole.
 pub struct ApiTls {
     files: TlsFiles,
-    served: RwLock<Arc<ServerConfig>>,
+    served: RwLock<Configs>,
     /// The hash of the files that are served.
     seen: Mutex<[u8; 32]>,
 }
@@ -108,9 +114,9 @@ impl ApiTls {
     /// TLS with `files`, which must be usable.
     pub async fn load(files: TlsFiles) -> Result<Self, ApiTlsError> {
         let contents = Contents::read(&files).await?;
-        let config = contents.config(&files)?;
+        let configs = contents.configs(&files)?;
         Ok(Self {
-            served: RwLock::new(Arc::new(config)),
+            served: RwLock::new(configs),
             seen: Mutex::new(contents.hash()),
             files,
         })
@@ -124,8 +130,7 @@ impl ApiTls {
         if *seen == hash {
             return Ok(Reloaded::Unchanged);
         }
-        let config = Arc::new(contents.config(&self.files)?);
-        *self.served.write() = config;
+        *self.served.write() = contents.configs(&self.files)?;
         *seen = hash;
         Ok(Reloaded::Changed)
     }
@@ -135,9 +140,12 @@ impl ApiTls {
         &self.files
     }
 
-    fn served(&self) -> Arc<ServerConfig> {
+    fn served(&self, offered: &[NamedGroup]) -> Arc<ServerConfig> {
         let served = self.served.read();
-        served.clone()
+        match FAST_GROUPS.iter().any(|it| offered.contains(&it.name())) {
+            true => served.fast.clone(),
+            false => served.all.clone(),
+        }
     }
 
     /// Whether the port serves HTTP without TLS as well.
@@ -150,7 +158,9 @@ impl ApiTls {
         &self,
         stream: S,
     ) -> io::Result<(TlsStream<S>, TlsSession)> {
-        let stream = TlsAcceptor::from(self.served()).accept(stream).await?;
+        let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let config = self.served(start.client_hello().named_groups().unwrap_or_default());
+        let stream = start.into_stream(config).await?;
         let connection = stream.get_ref().1;
         if !self.files.client_names.is_empty() && !self.is_named_client(connection) {
             return Err(io::Error::other(
@@ -296,16 +306,24 @@ fn trusting(
             "there is no CA certificate".to_owned(),
         ));
     }
-    Ok(ClientConfig::builder_with_provider(provider())
+    Ok(ClientConfig::builder_with_provider(provider(ALL_GROUPS))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots))
 }
 
-/// AWS-LC's algorithms, with the hybrid key exchange before the others.
-fn provider() -> Arc<CryptoProvider> {
-    use aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
+static FAST_GROUPS: &[&dyn SupportedKxGroup] = &[X25519MLKEM768, X25519, SECP256R1];
+static ALL_GROUPS: &[&dyn SupportedKxGroup] = &[X25519MLKEM768, X25519, SECP256R1, SECP384R1];
+
+/// Given the choice, rustls prefers P-384 to the X25519 share that a client has sent, at the cost
+/// of a round trip. So only a client that offers no other group gets that choice.
+struct Configs {
+    fast: Arc<ServerConfig>,
+    all: Arc<ServerConfig>,
+}
+
+fn provider(groups: &[&'static dyn SupportedKxGroup]) -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider {
-        kx_groups: vec![X25519MLKEM768, X25519, SECP256R1, SECP384R1],
+        kx_groups: groups.to_vec(),
         ..aws_lc_rs::default_provider()
     })
 }
@@ -339,8 +357,18 @@ impl Contents {
         hash.finalize().into()
     }
 
-    fn config(&self, files: &TlsFiles) -> Result<ServerConfig, ApiTlsError> {
-        let provider = provider();
+    fn configs(&self, files: &TlsFiles) -> Result<Configs, ApiTlsError> {
+        Ok(Configs {
+            fast: self.config(files, provider(FAST_GROUPS))?.into(),
+            all: self.config(files, provider(ALL_GROUPS))?.into(),
+        })
+    }
+
+    fn config(
+        &self,
+        files: &TlsFiles,
+        provider: Arc<CryptoProvider>,
+    ) -> Result<ServerConfig, ApiTlsError> {
         let config = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()?;
         let config = match (&self.client_ca, &files.client_ca) {

@@ -69,13 +69,13 @@ mod tests {
                 client_names: Vec::new(),
                 plain_http: false,
             };
-            match contents.config(&files) {
+            match contents.configs(&files) {
                 Ok(_) => assert!(!is_public),
                 Err(ApiTlsError::PublicClientAuthority(_)) => assert!(is_public),
                 Err(other) => panic!("{other}"),
             }
             files.client_names.push("app.example.com".into());
-            contents.config(&files).unwrap();
+            contents.configs(&files).unwrap();
         }
     }
 }
