@@ -295,6 +295,12 @@ def test_credentials_that_cannot_be_renewed_are_used_until_they_expire(mock, env
         call("ASIACONTAINER")
 
 
+def test_an_instances_expired_keys_are_used_without_asking_for_each_request(mock, environment):
+    mock.role_lifetime_s = -60
+    encrypt(environment(AWS_PROFILE="no-keys", **INSTANCE))
+    assert ([call.access_key for call in mock.calls], mock.role_requests) == (["ASIAINSTANCE"], 1)
+
+
 def test_the_agent_never_forwards_to_itself(mock, environment):
     mock.serves_kms = True
     port = free_port()

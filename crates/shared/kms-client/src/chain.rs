@@ -119,11 +119,17 @@ async fn provider(
     // Without a Region, `aws-config` would ask the instance metadata service for one.
     let region = Region::new(environment.region()?.unwrap_or("us-east-1".to_owned()));
     let http = SdkHttp::new(environment.clone());
+    #[expect(
+        deprecated,
+        reason = "later ones leave it to the SDK's cache to use an instance's keys past their \
+                  expiry, as AWS allows during an outage"
+    )]
+    let behavior = BehaviorVersion::v2026_11_17();
     let config = ProviderConfig::without_region()
         .with_region(Some(region.clone()))
-        .with_behavior_version(Some(BehaviorVersion::latest()))
+        .with_behavior_version(Some(behavior))
         .with_http_client(http.clone());
-    let loader = aws_config::defaults(BehaviorVersion::latest())
+    let loader = aws_config::defaults(behavior)
         .profile_files(profiles.files(&with_same_endpoints(profiles, DERIVED_PROFILE)))
         // `aws-config` prefers a profile's keys to a web identity in variables, and the AWS CLI
         // does the opposite. So it gets a profile with the same endpoints and no keys.
