@@ -315,6 +315,12 @@ def test_an_unreadable_file_is_named_and_counted(twin: Twin, reason: str, conten
     assert (report["verdict"], report["unjudged_percent"], report["totals"]["survive"]) == ("inconclusive", 50, 1)
 
 
+def test_a_dangling_link_is_skipped_with_its_cause(twin: Twin) -> None:
+    twin.trail.mkdir(exist_ok=True)
+    (link := twin.trail / "link").symlink_to("absent")
+    assert "No such file" in twin.judge(record())["sources"]["reasons"][str(link)]
+
+
 def test_the_lines_after_a_damaged_one_are_read(twin: Twin) -> None:
     report = twin.judge(f"{LINES[0]}\n{{damaged}}\n{LINES[1]}\n")
     assert (report["totals"]["recorded"], report["sources"]["skipped"]) == (2, 1)

@@ -1,6 +1,7 @@
 //! Reads files of records as streams. A file's content decides how it is read, not its name, and
 //! every file that cannot be read is reported.
 
+use kms_os::error::explain;
 use std::{
     cell::Cell,
     collections::BTreeSet,
@@ -42,7 +43,7 @@ pub(crate) fn read(paths: &[PathBuf], tally: &mut Tally<'_>) -> Result<(), Error
                     tally
                         .traffic
                         .sources
-                        .skip(path.display().to_string(), source.to_string());
+                        .skip(path.display().to_string(), explain(&source));
                     first_skipped.get_or_insert(Error::NoRecords { path, source });
                 }
             }
