@@ -16,10 +16,10 @@ TARGETS = ["--locked", "--workspace", "--all-targets"]
 def was_linted(artifact: dict[str, Any]) -> bool:
     """Clippy names its variable in the dependency file of each unit that it compiles."""
     output = pathlib.Path(artifact["filenames"][0])
-    package = pathlib.Path(artifact["manifest_path"]).parent.name
+    name = artifact["target"]["name"].replace("-", "_")
     # Cargo may report a hard link to the output, outside the unit's own directory.
     profile = next(folder for folder in output.parents if folder.name == "debug")
-    for info in profile.glob(f"build/{package}/*/out/*.d"):
+    for info in profile.glob(f"build/*/*/out/{name}*.d"):
         if any(path.samefile(output) for path in info.parent.iterdir()):
             return "env-dep:CLIPPY_ARGS" in info.read_text()
     return False

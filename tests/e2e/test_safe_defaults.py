@@ -197,6 +197,7 @@ def test_a_restore_of_a_sealed_region_needs_a_seal_or_accepts_its_loss(binary, t
         assert site.encrypt(EAST, key)
 
 
+@pytest.mark.full
 def test_a_backup_that_does_not_record_its_seal_needs_a_decision(binary, tmp_path):
     with Production(tmp_path, {EAST: 1}, binary=releases.binary("57ab45ca"), scheduled_backups=False) as site:
         [node] = site.nodes
