@@ -12,7 +12,7 @@ import boto3
 import bson
 import pytest
 from botocore.config import Config
-from harness import audit, javascript, settings
+from harness import audit, debian, javascript, settings
 from harness.clients import CREDENTIALS, gateway, judge, refused
 from pymongocrypt.explicit_encrypter import ExplicitEncrypter
 from pymongocrypt.mongocrypt import MongoCryptOptions
@@ -76,14 +76,13 @@ def test_the_audit_record_tells_how_the_call_was_encrypted(cluster, kms):
     assert "tlsDetails" not in record(cluster, gateway(cluster, HOME).list_keys())
 
 
-def test_a_client_gets_p384_only_if_it_offers_no_faster_group(cluster, environment):
-    port = urllib.parse.urlsplit(cluster.api(HOME, 1)).port
-    details = record(cluster, encrypted(f"https://localhost:{port}", environment).list_keys())["tlsDetails"]
-    assert details["keyExchange"] in ("x25519", "X25519MLKEM768")
-    context = ssl.create_default_context(cafile=environment["AWS_CA_BUNDLE"])
-    context.set_ecdh_curve("secp384r1")
-    with context.wrap_socket(socket.create_connection(("127.0.0.1", port)), server_hostname="localhost") as stream:
-        assert stream.version() == "TLSv1.3"
+@pytest.mark.slow
+@pytest.mark.parametrize("groups", ["X25519:P-384", "P-256:P-384", "P-384:X25519", "P-384"])
+def test_a_clients_first_key_share_is_used_without_another_round_trip(cluster, environment, groups):
+    address = urllib.parse.urlsplit(cluster.api(HOME, 1)).netloc
+    command = [debian.program("openssl", "openssl"), "s_client", "-msg", "-connect", address, "-groups", groups]
+    shown = subprocess.run(command, input="", capture_output=True, text=True, check=True).stdout
+    assert shown.count("ClientHello") == 1 and "Finished" in shown
 
 
 @pytest.mark.slow

@@ -142,9 +142,10 @@ impl ApiTls {
 
     fn served(&self, offered: &[NamedGroup]) -> Arc<ServerConfig> {
         let served = self.served.read();
-        match FAST_GROUPS.iter().any(|it| offered.contains(&it.name())) {
-            true => served.fast.clone(),
-            false => served.all.clone(),
+        let is_supported = |group: &&NamedGroup| ALL_GROUPS.iter().any(|it| it.name() == **group);
+        match offered.iter().find(is_supported) {
+            Some(NamedGroup::secp384r1) => served.all.clone(),
+            _ => served.fast.clone(),
         }
     }
 
@@ -315,7 +316,7 @@ static FAST_GROUPS: &[&dyn SupportedKxGroup] = &[X25519MLKEM768, X25519, SECP256
 static ALL_GROUPS: &[&dyn SupportedKxGroup] = &[X25519MLKEM768, X25519, SECP256R1, SECP384R1];
 
 /// Given the choice, rustls prefers P-384 to the X25519 share that a client has sent, at the cost
-/// of a round trip. So only a client that offers no other group gets that choice.
+/// of a round trip. So it has that choice only for a client that prefers P-384 itself.
 struct Configs {
     fast: Arc<ServerConfig>,
     all: Arc<ServerConfig>,
