@@ -17,8 +17,20 @@ APPLE, ARM = "aarch64-apple-darwin", "aarch64-unknown-linux-gnu"
 # The newest version for which conda-forge has both standard libraries.
 RUST = "1.94.0"
 # Enables what is stable in the pinned version, but not yet in that one.
-WRAPPER = """#!/bin/sh
-case "$*" in *" crates/"*) RUSTC_BOOTSTRAP=1 exec "$@" '-Zcrate-attr=feature(if_let_guard)' ;; esac
+WRAPPER = r"""#!/bin/bash
+if [[ $* == */smallvec-2* ]]; then
+  # That compiler refuses the crate's impls for a Box with an allocator, which we do not use.
+  copy=$(mktemp -d "$CARGO_TARGET_DIR/smallvec-2.XXXX")
+  cp -rT "$CARGO_MANIFEST_DIR" "$copy"
+  sed -i '/^implementation.*for Box<.Item., BoxHeap>/s/^/#[cfg(false)] /' "$copy/src/comparisons.rs"
+  sed -i '/^impl.*INLINE, Heap>>$/{N;/for Box/s/^/#[cfg(false)] /}' "$copy/src/conversions.rs"
+  sed -i '/fn into_boxed_slice/s/^/#[cfg(false)] /' "$copy/src/lib.rs"
+  set -- "${@/#"$CARGO_MANIFEST_DIR"/$copy}"
+fi
+case "$*" in *" crates/"* | */smallvec-2* | */parking_lot* | */lock_api-* | */sysinfo-*)
+  features='if_let_guard,allocator_api,cfg_select,cold_path,never_type,assert_matches,atomic_try_update,ptr_as_ref_unchecked'
+  RUSTC_BOOTSTRAP=1 exec "$@" "-Zcrate-attr=feature($features)" ;;
+esac
 exec "$@"
 """
 BUILDS = settings.ROOT / "target" / "cross"
