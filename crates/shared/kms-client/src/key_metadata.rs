@@ -4,7 +4,7 @@
 //! `kms-types` rejects. The API model requires only `KeyId`; a key without an ARN or a state is of
 //! no use to any caller, so those are required too.
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de::Error};
 use serde_json::Value;
 use std::iter;
 
@@ -22,7 +22,7 @@ pub struct KeyDescription {
 }
 
 /// The members of `KeyMetadata` that clients use.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct KeyMetadata {
     /// The same in every Region of the key.
@@ -34,6 +34,12 @@ pub struct KeyMetadata {
     /// The account that owns the key.
     #[serde(rename = "AWSAccountId")]
     pub account_id: Option<String>,
+    /// Whether the state is `Enabled`.
+    #[serde(default, deserialize_with = "flag")]
+    pub enabled: Option<bool>,
+    /// Emulators omit it for a single-Region key.
+    #[serde(default, deserialize_with = "flag")]
+    pub multi_region: Option<bool>,
     /// Emulators omit an empty one.
     pub description: Option<String>,
     /// For example `SYMMETRIC_DEFAULT`.
@@ -48,6 +54,14 @@ pub struct KeyMetadata {
     pub current_key_material_id: Option<String>,
     /// `None` for a single-Region key.
     pub multi_region_configuration: Option<MultiRegionConfiguration>,
+}
+
+/// moto returns the value of a stack's template, which may be a string.
+fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
+    match Value::deserialize(deserializer)? {
+        Value::String(text) => text.to_lowercase().parse().map(Some).map_err(Error::custom),
+        value => Option::deserialize(value).map_err(Error::custom),
+    }
 }
 
 /// The Regions of a multi-Region key.
@@ -145,6 +159,20 @@ mod tests {
             metadata.as_object_mut().unwrap().remove(name);
             let error = KeyMetadata::parse(&json!({ "KeyMetadata": metadata })).unwrap_err();
             assert!(error.to_string().contains(name), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_flag_may_be_a_string() {
+        for (value, expected) in [
+            (json!("True"), true),
+            (json!("false"), false),
+            (json!(true), true),
+        ] {
+            let mut metadata = minimal();
+            metadata["Enabled"] = value;
+            let key = KeyMetadata::parse(&json!({ "KeyMetadata": metadata })).unwrap();
+            assert_eq!(key.enabled, Some(expected));
         }
     }
 

@@ -1,5 +1,6 @@
 //! Lists the emulator's IAM entities and keys, as the requests that would create and delete them.
 
+use kms_client::KeyMetadata;
 use kms_types::percent;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -264,9 +265,10 @@ async fn add_key(
         described => described,
     };
     // moto ignores the conditions of a Deny. Its stacks make only symmetric keys.
-    let described = described.optional()?.unwrap_or_default();
-    let key = described.member("KeyMetadata");
-    if key.text("KeyState").ends_with("Deletion") {
+    let described = described.optional()?.map(|it| KeyMetadata::parse(&it));
+    let key = described.transpose().map_err(Error::internal)?;
+    let key = key.unwrap_or_default();
+    if key.key_state.ends_with("Deletion") {
         return Ok(());
     }
     let id = context.front.translate(theirs.as_bytes(), false)?;
@@ -291,13 +293,11 @@ async fn add_key(
             );
         }
     }
-    if key.text("Description") == STAND_IN {
+    let description = key.description.as_deref().unwrap_or_default();
+    if description == STAND_IN {
         return Ok(());
     }
-    let primary = key
-        .member("MultiRegionConfiguration")
-        .member("PrimaryKey")
-        .non_empty("Region");
+    let primary = key.primary_region().filter(|it| !it.is_empty());
     let (create, mut input) = match primary.filter(|it| *it != context.region.as_str()) {
         Some(primary) => (
             "Replicate_",
@@ -305,12 +305,18 @@ async fn add_key(
         ),
         None => (
             "Create_",
-            json!({ "Tags": [{ "TagKey": EMULATOR_ID_TAG, "TagValue": id }], "MultiRegion": key.is_true("MultiRegion") }),
+            json!({ "Tags": [{ "TagKey": EMULATOR_ID_TAG, "TagValue": id }], "MultiRegion": key.multi_region == Some(true) }),
         ),
     };
-    input.set("Description", key.text("Description"));
-    for name in ["KeySpec", "KeyUsage", "Origin"] {
-        key.non_empty(name).inspect(|value| input.set(name, *value));
+    input.set("Description", description);
+    for (name, value) in [
+        ("KeySpec", &key.key_spec),
+        ("KeyUsage", &key.key_usage),
+        ("Origin", &key.origin),
+    ] {
+        if let Some(value) = value.as_deref().filter(|it| !it.is_empty()) {
+            input.set(name, value);
+        }
     }
     add(
         format!("1 {id}"),
@@ -325,8 +331,8 @@ async fn add_key(
             json!({}),
         );
     }
-    if key.text("KeyState") != "PendingImport" {
-        let action = if key.member("Enabled") == false {
+    if key.key_state != "PendingImport" {
+        let action = if key.enabled == Some(false) {
             "Disable_"
         } else {
             "Enable_"
