@@ -337,8 +337,8 @@ def test_a_node_at_its_configured_addresses_needs_the_signing_key_to_vote(binary
         shutil.rmtree(node.directory / "data")
         (node.directory / "signing.key").write_text("ab" * 32 + "\n")
         site.start(node, wait=False)
-        for command in (["add", node.number, "--promote"], ["promote", node.number]):
-            assert "lacks the Region's present signing key" in site.fails("node", *command)
+        for command, *flags in (["add", "--promote"], ["promote"], ["replace"]):
+            assert "lacks the Region's present signing key" in site.fails("node", command, node.number, *flags)
         assert sum(member["voter"] for member in site.view(EAST)["members"]) == 2
 
 

@@ -280,6 +280,7 @@ fn procedure(error: &ProcedureError) -> ErrorClass {
         | E::UnknownSecret(_)
         | E::TheftNotRecorded { .. }
         | E::HomeSilent
+        | E::TwoHomes(..)
         | E::RenewsHome { .. }
         | E::PromotionUnderAwsRules
         | E::DefaultCandidate { .. }
@@ -296,6 +297,7 @@ fn procedure(error: &ProcedureError) -> ErrorClass {
         | E::LastIdentityHolder(_)
         | E::SilentReplacement(_)
         | E::SilentLearner(_)
+        | E::UnreachableLearner { .. }
         | E::WouldLoseQuorum { .. }
         | E::NotReplaced { .. } => Bad,
     }

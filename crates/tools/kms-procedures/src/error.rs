@@ -61,6 +61,11 @@ pub enum ProcedureError {
     )]
     HomeSilent,
     #[error(
+        "both {0} and {1} take themselves for the identity home. Restore the links between the \
+         Regions, and repeat the command"
+    )]
+    TwoHomes(Region, Region),
+    #[error(
         "{region} is the identity home, so its restore would undo the IAM changes since its \
          backup. Run `meridian key promote {key} --in {successor}` with --kit first, or pass \
          --accept-iam-loss"
@@ -136,6 +141,12 @@ pub enum ProcedureError {
          command, or remove it"
     )]
     SilentLearner(NodeId),
+    #[error(
+        "node {node} stays a learner, because this machine cannot check it at {}: `meridian status` \
+         says why",
+        cluster.escape_debug()
+    )]
+    UnreachableLearner { node: NodeId, cluster: String },
     #[error(
         "node {node} stays a learner, because too few voters would respond. Start nodes {silent:?}, \
          and repeat the command"

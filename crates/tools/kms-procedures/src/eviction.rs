@@ -134,13 +134,16 @@ impl Readmission {
         }
         for (name, serving) in regions {
             let leader = serving.nodes.into_iter().next();
-            if serving.is_home {
-                home = home.or(leader);
+            if serving.is_home && leader.is_some() {
+                if let Some((first, _)) = home {
+                    return Err(ProcedureError::TwoHomes(first, name));
+                }
+                home = leader.map(|leader| (name, leader));
             } else if !serving.is_witness {
                 others.push((name, leader));
             }
         }
-        let home = home.ok_or(ProcedureError::HomeSilent)?;
+        let (_, home) = home.ok_or(ProcedureError::HomeSilent)?;
         let name = region.to_string();
         let loss = match keeps_out {
             true => format!("no alarm will say that IAM cannot fail over to `{name}`"),

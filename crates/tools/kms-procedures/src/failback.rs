@@ -72,7 +72,12 @@ impl Failback<'_> {
         let is_returned = home_key
             .as_ref()
             .is_some_and(|it| report.returned.contains_key(it));
-        if is_returned {
+        // An earlier run may have moved the key, and ended before the Region took IAM changes.
+        let register = match registers::identity_key(&status) {
+            Some(key) => registers::get(&leader, key).await?,
+            None => None,
+        };
+        if is_returned || register.is_some_and(|it| it.primary == self.to.as_str()) {
             report.remainders.extend(await_home(&mut leader).await?);
             status = leader.status(Default::default()).await?;
         }

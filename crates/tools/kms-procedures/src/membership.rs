@@ -14,13 +14,12 @@ use kms_admin::{
     readmission,
 };
 use kms_os::error::explain;
-use kms_pki::TlsPeer;
 use kms_types::{NodeId, Region};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use self::{goal::NodeGoal, journal::RemovalJournal};
-use crate::{ChangeReport, ProcedureError, Remainder};
+use crate::{ChangeReport, ProcedureError, Remainder, pins::parse_region};
 
 /// A leader hears each running member within this time, also in an idle Region.
 const HEARD_WAIT: Duration = Duration::from_secs(3);
@@ -68,10 +67,9 @@ impl<'a> Membership<'a> {
             goal::check_newcomer(&node, &before, &own)?;
         }
         self.add_learner(node).await?;
-        self.check_learner(id).await?;
         let promoted = match as_voter {
             true => self.make_voter(id).await,
-            false => Ok(()),
+            false => self.check_learner(&self.status().await?, id).await,
         };
         // Also after a refusal: the node is a member either way.
         self.announce(&before).await;
@@ -87,8 +85,6 @@ impl<'a> Membership<'a> {
     /// Makes a learner a voter. For a voter, it finishes an interrupted [`Self::add`].
     pub async fn promote(mut self, node: NodeId) -> Result<ChangeReport, ProcedureError> {
         let before = self.status().await?;
-        // A refused `add` leaves a learner.
-        self.check_learner(node).await?;
         self.make_voter(node).await?;
         self.readmit(node).await;
         self.announce(&before).await;
@@ -112,6 +108,10 @@ impl<'a> Membership<'a> {
             }
             _ => self.remove_member(node, confirm).await,
         };
+        // The others may be too few to outvote its pin.
+        if removed.is_ok() {
+            self.unpin(&before, node)?;
+        }
         // An interrupted run may have removed it, and told nobody.
         if removed.is_ok() || !was_member {
             self.announce(&before).await;
@@ -138,11 +138,11 @@ impl<'a> Membership<'a> {
         if before.members.iter().any(|member| member.node == node) {
             self.await_replacement(&before, node).await?;
             self.remove_member(node, confirm).await?;
+            self.unpin(&before, node)?;
         }
         let added = async {
             self.add_learner(messages::AddNodeRequest { node, cluster, api })
                 .await?;
-            self.check_learner(node).await?;
             self.make_voter(node).await
         };
         let added = added.await.map_err(Box::new);
@@ -159,14 +159,9 @@ impl<'a> Membership<'a> {
         node: NodeId,
     ) -> Result<(), ProcedureError> {
         loop {
-            let operator = self.access.operator();
-            let asked = leader
-                .members
-                .iter()
-                .map(|it| operator.whole_status(&it.cluster));
-            let found = Vec::from_iter(join_all(asked).await.into_iter().flatten());
-            if let Some(own) = found.iter().find(|it| it.node == node) {
-                return goal::check_signing_key(leader, own);
+            let found = self.ask(&leader.members).await;
+            if found.iter().any(|it| it.node == node) {
+                return goal::check_learner(leader, node, &found).map(drop);
             } else if found.is_empty() {
                 return Ok(());
             } else if self.began.elapsed() >= START_WAIT {
@@ -177,30 +172,26 @@ impl<'a> Membership<'a> {
     }
 
     /// Asks the node at the addresses that the leader has recorded, which may be configured ones.
-    async fn check_learner(&mut self, node: NodeId) -> Result<(), ProcedureError> {
-        let leader = self.status().await?;
-        let member = leader.members.iter().find(|it| it.node == node).cloned();
-        let messages::Member { cluster, api, .. } =
-            member.ok_or(ProcedureError::NotMember(node))?;
-        let ask = || self.access.operator().whole_status(&cluster);
-        let mut own = ask().await;
+    async fn check_learner(
+        &mut self,
+        leader: &messages::NodeStatus,
+        node: NodeId,
+    ) -> Result<(), ProcedureError> {
+        let mut found = self.ask(&leader.members).await;
         // The pins may still have the key of its predecessor.
-        if own.is_err() && self.access.observe().await.is_ok() {
-            own = ask().await;
+        if found.iter().all(|it| it.node != node) && self.access.observe().await.is_ok() {
+            found = self.ask(&leader.members).await;
         }
-        match own {
-            Ok(own) => {
-                let recorded = messages::AddNodeRequest { node, cluster, api };
-                goal::check_newcomer(&recorded, &leader, &own)
-            }
-            Err(error) => {
-                let what = format!("node {node} has its API address and the Region's signing key");
-                self.report
-                    .remainders
-                    .push(Remainder::unchecked(&what, &error));
-                Ok(())
-            }
-        }
+        let unchecked = goal::check_learner(leader, node, &found)?;
+        self.report.remainders.extend(unchecked);
+        Ok(())
+    }
+
+    /// Returns the statuses of the members that respond at their cluster addresses.
+    async fn ask(&self, members: &[messages::Member]) -> Vec<messages::NodeStatus> {
+        let operator = self.access.operator();
+        let asked = members.iter().map(|it| operator.whole_status(&it.cluster));
+        Vec::from_iter(join_all(asked).await.into_iter().flatten())
     }
 
     /// Asks the members themselves, because the operator's only address may have been removed.
@@ -215,9 +206,7 @@ impl<'a> Membership<'a> {
         let mut members = before.members.clone();
         loop {
             members.retain(|it| goal != NodeGoal::Gone || it.node != node);
-            let operator = self.access.operator();
-            let asked = members.iter().map(|it| operator.whole_status(&it.cluster));
-            let statuses = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+            let statuses = self.ask(&members).await;
             let remainder = goal.judge(node, must_serve, &statuses);
             let wait = match remainder {
                 None => Duration::ZERO,
@@ -250,26 +239,42 @@ impl<'a> Membership<'a> {
 
     async fn make_voter(&mut self, node: NodeId) -> Result<(), ProcedureError> {
         let mut leader = self.access.leader(self.region).await?;
-        let deadline = Instant::now() + HEARD_WAIT;
-        loop {
-            let elapsed = self.began.elapsed();
-            let status = leader.status(Default::default()).await?;
-            // Only a leader hears the members.
-            if status.role() != messages::Role::Leader {
-                leader = self.access.leader(self.region).await?;
-            }
-            match quorum::check_promotion(&status, node, elapsed) {
-                Ok(()) => break,
-                Err(error @ ProcedureError::NotMember(_)) => return Err(error),
-                Err(error) if Instant::now() >= deadline => return Err(error),
-                Err(_) => sleep(HEARD_PAUSE).await,
-            }
+        let status = self.await_heard(&mut leader, node).await?;
+        let began = Instant::now();
+        self.check_learner(&status, node).await?;
+        // That check waits for silent members, and another may have died meanwhile.
+        if began.elapsed() > HEARD_PAUSE {
+            self.began = Instant::now();
+            self.await_heard(&mut leader, node).await?;
         }
         let request = messages::NodeRequest { node };
         let promote = async |leader: &mut AdminClient| Ok(leader.promote_node(request).await?);
         let reply = self.access.command(self.region, promote).await?;
         self.report.steps.push(reply.summary);
         Ok(())
+    }
+
+    /// Waits until the leader has heard a quorum of the voters that there will be.
+    async fn await_heard(
+        &self,
+        leader: &mut AdminClient,
+        node: NodeId,
+    ) -> Result<messages::NodeStatus, ProcedureError> {
+        let deadline = Instant::now() + HEARD_WAIT;
+        loop {
+            let elapsed = self.began.elapsed();
+            let status = leader.status(Default::default()).await?;
+            // Only a leader hears the members.
+            if status.role() != messages::Role::Leader {
+                *leader = self.access.leader(self.region).await?;
+            }
+            match quorum::check_promotion(&status, node, elapsed) {
+                Ok(()) => return Ok(status),
+                Err(error @ ProcedureError::NotMember(_)) => return Err(error),
+                Err(error) if Instant::now() >= deadline => return Err(error),
+                Err(_) => sleep(HEARD_PAUSE).await,
+            }
+        }
     }
 
     /// A leader hands over before it goes, so that this may need two nodes.
@@ -287,11 +292,6 @@ impl<'a> Membership<'a> {
             request.confirmation = confirm.of_command(leader, command).await?;
             let is_confirmed = !request.confirmation.is_empty();
             let reply = leader.remove_node(request).await?;
-            // The others may be too few to outvote it.
-            if let TlsPeer::Node { region, .. } = &leader.server().peer {
-                let pins = self.access.operator().pins();
-                pins.update(|pins| pins.remove(region, node));
-            }
             Ok((reply, is_confirmed))
         };
         let (reply, is_confirmed) = self.access.command(self.region, remove).await?;
@@ -303,6 +303,13 @@ impl<'a> Membership<'a> {
                 why: "no other member confirmed one. Keep its `audit` directory".into(),
             });
         }
+        Ok(())
+    }
+
+    fn unpin(&self, leader: &messages::NodeStatus, node: NodeId) -> Result<(), ProcedureError> {
+        let region = parse_region(&leader.region)?;
+        let pins = self.access.operator().pins();
+        pins.update(|pins| pins.remove(&region, node));
         Ok(())
     }
 

@@ -207,8 +207,8 @@ impl Promotion<'_> {
         Ok(reply.keys.into_iter().map(PromotedKey::from).collect())
     }
 
-    /// A candidate that has missed the move of the identity key to the lost Region has perhaps
-    /// missed others. This follows the first request, so that it does not delay a failover.
+    /// The candidate may not have heard yet of new keys, or of keys that have moved to the lost
+    /// Region. This follows the first request, so that it does not delay a failover.
     async fn promote_missed(
         &self,
         candidate: &mut AdminClient,
@@ -216,18 +216,25 @@ impl Promotion<'_> {
         request: &messages::RegionPromoteRequest,
         report: &mut PromotionReport,
     ) -> Result<(), ProcedureError> {
-        let Some(key) = report
-            .identity_key
-            .filter(|_| report.home_result().is_none())
-        else {
-            return Ok(());
-        };
         let status = candidate.status(Default::default()).await?;
         let survivors = self.access.clone().without(lost);
-        let known = stale_primary::await_newest(&survivors, candidate, &status, key).await?;
-        report.remainders.extend(known);
-        let own = registers::get(candidate, key).await?;
-        if status.identity_ready && own.is_some_and(|own| own.primary == lost.as_str()) {
+        if let Some(key) = report
+            .identity_key
+            .filter(|_| report.home_result().is_none())
+        {
+            let known = stale_primary::await_newest(&survivors, candidate, &status, key).await?;
+            report.remainders.extend(known);
+        }
+        let sent = BTreeSet::from_iter(report.results().map(|it| it.key.clone()));
+        let missed = stale_primary::await_keys_of(&survivors, candidate, lost, &sent).await?;
+        if missed.unknown > 0 {
+            let count = missed.unknown;
+            report.remainders.push(Remainder::KeysUnknown {
+                region: status.region,
+                count,
+            });
+        }
+        if missed.known > 0 {
             let second = self.send(candidate, request, report).await?;
             report.keys.retain(|key| key.promoted);
             report.keys.extend(second);

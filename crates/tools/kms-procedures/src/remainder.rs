@@ -23,6 +23,12 @@ pub enum Remainder {
          with `--to {region}`"
     )]
     KeysElsewhere { region: String, count: u64 },
+    #[error(
+        "{} has not learned of {count} keys that have the lost primary. Restore its links to the \
+         other Regions, and repeat the command",
+        region.escape_debug()
+    )]
+    KeysUnknown { region: String, count: usize },
     #[error("the failback is incomplete: {0} keys were skipped")]
     KeysSkipped(usize),
     #[error(

@@ -1,6 +1,6 @@
 //! Judges, without I/O, a node that is about to join, and a Region whose members have changed.
 
-use kms_admin::admin_messages::{AddNodeRequest, NodeStatus};
+use kms_admin::admin_messages::{AddNodeRequest, Member, NodeStatus};
 use kms_types::NodeId;
 
 use crate::{ProcedureError, Remainder};
@@ -51,6 +51,26 @@ pub(super) fn newest(statuses: &[NodeStatus]) -> Option<&NodeStatus> {
     statuses.iter().max_by_key(|it| it.last_applied_index)
 }
 
+/// `found` are the members that respond. Without any, as through a tunnel, silence says nothing.
+pub(super) fn check_learner(
+    leader: &NodeStatus,
+    node: NodeId,
+    found: &[NodeStatus],
+) -> Result<Option<Remainder>, ProcedureError> {
+    let member = leader.members.iter().find(|it| it.node == node).cloned();
+    let Member { cluster, api, .. } = member.ok_or(ProcedureError::NotMember(node))?;
+    match found.iter().find(|it| it.node == node) {
+        Some(own) => {
+            check_newcomer(&AddNodeRequest { node, cluster, api }, leader, own).map(|()| None)
+        }
+        None if found.is_empty() => Ok(Some(Remainder::Unchecked {
+            what: format!("node {node} has its API address and the Region's signing key"),
+            why: "no member responds at its cluster address".into(),
+        })),
+        None => Err(ProcedureError::UnreachableLearner { node, cluster }),
+    }
+}
+
 /// `own` is the status of the node at the request's cluster address.
 pub(super) fn check_newcomer(
     request: &AddNodeRequest,
@@ -78,10 +98,7 @@ fn check_api_address(request: &AddNodeRequest, own: &NodeStatus) -> Result<(), P
 }
 
 /// As the leader, a node without the Region's signing key would cut it off from the others.
-pub(super) fn check_signing_key(
-    leader: &NodeStatus,
-    own: &NodeStatus,
-) -> Result<(), ProcedureError> {
+fn check_signing_key(leader: &NodeStatus, own: &NodeStatus) -> Result<(), ProcedureError> {
     let key = &leader.known_signing_key;
     match own.region != leader.region || key.is_empty() || own.signing_keys.contains(key) {
         true => Ok(()),
@@ -92,7 +109,32 @@ pub(super) fn check_signing_key(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kms_admin::admin_messages::Member;
+    use std::assert_matches;
+
+    #[test]
+    fn a_learner_gets_no_vote_unchecked_if_other_members_can_be_asked() {
+        let node = |node, key: &str| NodeStatus {
+            node,
+            signing_keys: vec![key.into()],
+            known_signing_key: "a".into(),
+            members: vec![Member {
+                node: 2,
+                ..Member::default()
+            }],
+            ..NodeStatus::default()
+        };
+        let check = |found: &[NodeStatus]| check_learner(&node(1, "a"), 2, found);
+        assert_matches!(check(&[node(2, "a")]), Ok(None));
+        assert_matches!(
+            check(&[node(2, "b")]),
+            Err(ProcedureError::OtherSigningKey(2))
+        );
+        assert_matches!(
+            check(&[node(1, "a")]),
+            Err(ProcedureError::UnreachableLearner { .. })
+        );
+        assert_matches!(check(&[]), Ok(Some(Remainder::Unchecked { .. })));
+    }
 
     /// Node 3 is absent, a learner or a voter. Each of four nodes is dead, ready or not, and has
     /// applied the change or still has the list with the opposite role.

@@ -1,13 +1,13 @@
-//! A Region that has just returned still takes itself for the primary of keys that have moved, and
-//! would find nothing to promote.
+//! A Region that has just returned does not know of new keys and of keys that have moved, and would
+//! find nothing to promote.
 
 use kms_admin::{
     AdminClient,
     access::Access,
     admin_messages::{NodeStatus, RegisterView},
 };
-use kms_types::KeyId;
-use std::collections::BTreeSet;
+use kms_types::{KeyId, Region};
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Instant, sleep};
 
 use super::{CATCH_UP_PAUSE, CATCH_UP_WAIT, iam_changes::is_heard};
@@ -64,6 +64,68 @@ pub(super) async fn await_newest(
     })
 }
 
+/// The numbers of a lost Region's keys that a request to the candidate has left out.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct MissedKeys {
+    /// Another request would find them.
+    pub(super) known: usize,
+    /// Only other Regions know that the lost one is their primary.
+    pub(super) unknown: usize,
+}
+
+impl MissedKeys {
+    /// `led` has the registers that name `lost` in any Region, and `own` the candidate's.
+    fn new(led: &[RegisterView], own: &[RegisterView], lost: &Region) -> Self {
+        let own = BTreeMap::from_iter(own.iter().map(|it| (&it.key, it)));
+        let mut known = BTreeSet::new();
+        let mut unknown = BTreeSet::new();
+        for register in led {
+            match own.get(&register.key) {
+                Some(own) if own.primary == lost.as_str() => _ = known.insert(&register.key),
+                Some(own) if !deposes(register, own) => {}
+                _ => _ = unknown.insert(&register.key),
+            }
+        }
+        Self {
+            known: known.len(),
+            unknown: unknown.len(),
+        }
+    }
+}
+
+/// Waits until the candidate knows the keys of `lost` that other Regions hold, besides those `sent`.
+pub(super) async fn await_keys_of(
+    survivors: &Access,
+    candidate: &AdminClient,
+    lost: &Region,
+    sent: &BTreeSet<String>,
+) -> Result<MissedKeys, ProcedureError> {
+    let is_left = |it: &RegisterView| {
+        let has_holder = it.members.len() > usize::from(registers::is_member(it, lost));
+        it.primary == lost.as_str()
+            && registers::is_live(it)
+            && has_holder
+            && !sent.contains(&it.key)
+    };
+    let mut led = Vec::new();
+    for (region, serving) in serving::regions(survivors).await? {
+        if let Some(node) = serving.nodes.first().filter(|_| region != *lost) {
+            led.extend(registers::filter(node, is_left).await?);
+        }
+    }
+    let keys = BTreeSet::from_iter(led.iter().map(|it| &it.key));
+    let deadline = Instant::now() + CATCH_UP_WAIT;
+    while !keys.is_empty() {
+        let own = registers::filter(candidate, |it| keys.contains(&it.key)).await?;
+        let missed = MissedKeys::new(&led, &own, lost);
+        if missed.unknown == 0 || Instant::now() >= deadline {
+            return Ok(missed);
+        }
+        sleep(CATCH_UP_PAUSE).await;
+    }
+    Ok(MissedKeys::default())
+}
+
 /// A version is written `COUNTER@REGION.N`, and a new primary has a new epoch.
 fn deposes(other: &RegisterView, own: &RegisterView) -> bool {
     let epoch = |register: &RegisterView| {
@@ -86,6 +148,28 @@ mod tests {
             committed: RecordVersion { epoch, n: 3 }.to_string(),
             primary: primary.into(),
             ..RegisterView::default()
+        }
+    }
+
+    #[test]
+    fn a_key_is_missed_unless_the_candidate_knows_a_later_primary() {
+        let register = |primary: &str, committed: &str| RegisterView {
+            key: "k".into(),
+            primary: primary.into(),
+            committed: committed.into(),
+            ..RegisterView::default()
+        };
+        let lost = register("us-east-1", "2@us-east-1.1");
+        for (own, known, unknown) in [
+            (None, 0, 1),
+            (Some(register("", "")), 0, 1),
+            (Some(register("eu-west-1", "1@eu-west-1.9")), 0, 1),
+            (Some(lost.clone()), 1, 0),
+            (Some(register("eu-west-1", "3@eu-west-1.1")), 0, 0),
+        ] {
+            let led = [lost.clone(), lost.clone()];
+            let missed = MissedKeys::new(&led, own.as_slice(), &"us-east-1".parse().unwrap());
+            assert_eq!(missed, MissedKeys { known, unknown }, "{own:?}");
         }
     }
 
