@@ -405,3 +405,25 @@ def test_a_withdrawn_invitation_leaves_the_operator_directory(site):
     assert SOUTH in (site.operator / "nodes.json").read_text()
     site.run("region", "withdraw", "--in", EAST)
     assert SOUTH not in (site.operator / "nodes.json").read_text()
+
+
+def test_a_link_before_the_move_leaves_the_operator_its_way_in(site):
+    for region in site.regions():
+        site.run("region", "link", region, "--node", f"{next(site.hosts)}:9101")
+    assert sorted(site.views()) == site.regions()
+
+
+def test_a_node_with_an_outdated_root_key_is_not_added(site):
+    node, add = site.start_new_node(EAST)
+    node.kill()
+    shutil.copy(site.of(WEST)[0].directory / "root.key", node.directory)
+    site.start(node, wait=False)
+    assert "a root key that the Region does not use" in site.fails(*add)
+    assert sum(member["voter"] for member in site.view(EAST)["members"]) == 1
+
+
+def test_a_failback_names_the_holder_that_is_down(site):
+    site.run(*PROMOTE, "--kit", site.kit)
+    site.kill(WEST)
+    said = site.fails(*FAILBACK, "--kit", site.kit, "--wait", "1s")
+    assert f"{WEST} may have the keys: start it" in said and "by hand" not in said

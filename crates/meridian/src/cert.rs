@@ -5,6 +5,7 @@ use kms_os::{error::cannot_create, file::secret_dir, say, system::now, verdict::
 use kms_pki::authority::{Authority, Issued, PkiError, hosts::HostAuthority};
 use kms_procedures::{
     certificates::{self, CertificateSummary},
+    delivery,
     kit::trust::OfflineTrust,
 };
 use kms_types::{NodeId, Region, Timestamp};
@@ -14,7 +15,8 @@ use std::{net::IpAddr, path::PathBuf};
 
 use crate::{
     failure::Failure,
-    operate::{notify, target::Target},
+    kit::file::DeliveryArgs,
+    operate::{notify, print_steps, target::Target},
 };
 
 /// Commands of `meridian cert`.
@@ -49,6 +51,7 @@ Name it in their configuration: [tls] issuer = \"issuer.pem\". `meridian init` d
     ApiAuthority(ApiAuthorityArgs),
     /// Renew certificates, keeping their keys. Running nodes reload them automatically.
     #[command(after_help = "Examples:
+  meridian cert renew --kit recovery.kit                        those of every running node
   meridian cert renew ./eu-west-1/node-4.pem --ca-dir ./pki     its key is node-4.key beside it
   meridian cert renew ./us-east-1-node-1/api.pem --ca-dir ./authority")]
     Renew(RenewArgs),
@@ -168,12 +171,19 @@ pub(crate) fn api_host(text: &str) -> Result<String, &'static str> {
 #[derive(Debug, Args)]
 pub struct RenewArgs {
     /// The certificates, each with its key beside it (`x.pem`, `x.key`).
-    #[arg(required = true)]
+    #[arg(required_unless_present = "kit", conflicts_with_all = ["kit", "region"], requires = "ca_dir")]
     certificates: Vec<PathBuf>,
     /// The directory with `ca.pem` and `ca.key`; for API certificates, `api-ca.pem` and
     /// `api-ca.key`.
-    #[arg(long, value_name = "DIR")]
-    ca_dir: PathBuf,
+    #[arg(long, value_name = "DIR", conflicts_with = "kit")]
+    ca_dir: Option<PathBuf>,
+    #[command(flatten)]
+    kit: DeliveryArgs,
+    /// With --kit, only in this Region.
+    #[arg(long = "in", value_name = "REGION")]
+    region: Option<Region>,
+    #[command(flatten)]
+    access: Target,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -229,7 +239,14 @@ pub async fn run(command: &CertCommand) -> Result<(), Failure> {
         CertCommand::Api(args) => api(args),
         CertCommand::ApiAuthority(args) => api_authority(args),
         CertCommand::Renew(args) => {
-            certificates::renew(&offline_trust(), &args.ca_dir, &args.certificates)?;
+            if let Some(kit) = args.kit.open()? {
+                let access = args.access.open()?;
+                let report =
+                    delivery::certificates::renew(&access, args.region.as_ref(), &kit).await?;
+                return print_steps(&report, args.json);
+            }
+            let ca_dir = args.ca_dir.clone().unwrap_or_default();
+            certificates::renew(&offline_trust(), &ca_dir, &args.certificates)?;
             print(args.json, &args.certificates)
         }
         CertCommand::Status(args) => status(args),

@@ -60,6 +60,9 @@ enum Command {
     /// List the stolen secrets that still work, and how to replace them.
     #[command(after_help = operate::secrets::EXAMPLES)]
     Secrets(operate::secrets::SecretsArgs),
+    /// Lock out the thief of a node or an operator directory.
+    #[command(after_help = operate::theft::EXAMPLES)]
+    Theft(operate::theft::TheftArgs),
     /// Run one node.
     #[command(after_help = server::EXAMPLES)]
     Server(server::ServerArgs),
@@ -326,6 +329,7 @@ fn running(command: Command) -> LocalBoxFuture<'static, Result<(), Failure>> {
             Box::pin(async { Ok(meridian_twin::run(command, AwsEnvironment::of_process()).await?) })
         }
         Command::Bench(args) => Box::pin(async { Ok(meridian_bench::run(args).await?) }),
+        Command::Theft(args) => Box::pin(operate::theft::run(args)),
         Command::Secrets(args) => Box::pin(operate::secrets::run(args)),
         Command::Status(args) => Box::pin(operate::region::summary::run(args)),
         Command::Region(command) => Box::pin(async move { operate::region::run(&command).await }),

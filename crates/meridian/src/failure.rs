@@ -145,12 +145,14 @@ pub enum Failure {
     #[error(transparent)]
     RootKey(#[from] kms_rootkey::RootKeyError),
     /// Only the files of a local cluster are known here.
-    #[error("pass your copy of the Region's root key file with --file FILE")]
+    #[error(
+        "pass the recovery kit with --kit, or your copy of the Region's root key file with --file"
+    )]
     NoRootKeyFile,
     /// The same for all keys of a Region.
     #[error(
-        "pass the directory that has your copies of the Region's root.key and signing.key with \
-         --files DIR"
+        "pass the recovery kit with --kit, or the directory that has your copies of the Region's \
+         root.key and signing.key with --files"
     )]
     NoKeyFiles,
     /// What was typed twice differs.

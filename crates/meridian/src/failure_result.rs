@@ -280,6 +280,8 @@ fn procedure(error: &ProcedureError) -> ErrorClass {
         | E::UnknownSecret(_)
         | E::TheftNotRecorded { .. }
         | E::HomeSilent
+        | E::TheftUnreported(_)
+        | E::OnlyNodeStolen(_)
         | E::TwoHomes(..)
         | E::RenewsHome { .. }
         | E::PromotionUnderAwsRules
@@ -293,6 +295,7 @@ fn procedure(error: &ProcedureError) -> ErrorClass {
         | E::OtherApiAddress { .. }
         | E::OtherKeys { .. }
         | E::OtherSigningKey(_)
+        | E::OtherRootKey(_)
         | E::NoPinFile
         | E::LastIdentityHolder(_)
         | E::SilentReplacement(_)
@@ -335,6 +338,17 @@ fn key(error: &KeyError) -> ErrorClass {
         | E::AlreadySealed { .. }
         | E::ReadBack(_)
         | E::NoSigningKey(_)
+        | E::NotDelivered(_)
+        | E::Obstacle(_)
+        | E::Locked
+        | E::NotSaved
+        | E::PartlySealed(_)
+        | E::Witness(_)
+        | E::ThiefMayBeMember(_)
+        | E::NoCredential(_)
+        | E::NoOperatorDirectory
+        | E::OtherJob(_)
+        | E::NotRotated(..)
         | E::NotOnNodes(_) => Bad,
     }
 }

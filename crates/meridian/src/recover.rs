@@ -283,6 +283,7 @@ async fn plan(args: &RecoverArgs, kit: &Kit) -> Result<Plan, Failure> {
     for named in &args.disks {
         let path = directories::config_in(named);
         let config = server::read_config(&path, &Default::default()).map_err(Failure::Server)?;
+        let config = config.with_delivered_files();
         migrate::refuse_legacy_node(&disk::locate(&path, &config)?)?;
         let root_key = config.root_key.as_ref();
         let root_key = root_key.map(|it| args.root_key.open_configured(it));

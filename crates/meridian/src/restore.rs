@@ -102,6 +102,7 @@ pub struct RestoreArgs {
 /// Runs the command.
 pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let config = server::read_config(&args.config, &args.storage).map_err(Failure::Server)?;
+    let config = config.with_delivered_files();
     if let Some(cluster) = DataDir::of_node_config(&args.config) {
         kms_os::say_err!(
             "{RESTORE_WARNING} `{}`, which cannot start again after a restore, because `local up` \

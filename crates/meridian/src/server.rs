@@ -262,7 +262,7 @@ fn set_passphrase(
     given: Option<String>,
     file: Option<PathBuf>,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let Some(root_key) = &mut config.root_key else {
+    let (Some(current), Some(root_key)) = (config.current_root_key(), &mut config.root_key) else {
         return Ok(());
     };
     root_key.passphrase_file = file.or(root_key.passphrase_file.take());
@@ -271,7 +271,7 @@ fn set_passphrase(
         && root_key.passphrase_file.is_none()
         && root_key.tokens.is_empty()
         && io::stdin().is_terminal()
-        && FileProvider::new(&root_key.file).is_sealed()?;
+        && FileProvider::new(current).is_sealed()?;
     let passphrase = match is_asked_for {
         true => Some(opener::ask("Passphrase of the root key: ")?),
         false => given,

@@ -74,10 +74,15 @@ fn due_command(
         }
         // A disabled key keeps its schedule, and catches up once it is enabled again (section 5.2).
         Lifecycle::Enabled if key.rotation.automatic.is_some_and(|a| a.next_at <= now) => {
-            rotation(view, region, key, now, env)
+            rotation(view, region, key, RotationType::Automatic, env)
         }
         _ => None,
     }
+}
+
+/// Rotates a key whatever its policy and quota say. Returns `None` while that has to wait.
+pub fn forced_rotation(view: &State, key: &Key, env: &mut Env<'_>) -> Option<Command> {
+    rotation(view, view.region()?, key, RotationType::OnDemand, env)
 }
 
 /// A node without a domain key draws nothing: another leader will.
@@ -85,18 +90,17 @@ fn rotation(
     view: &State,
     region: &Region,
     key: &Key,
-    now: Timestamp,
+    trigger: RotationType,
     env: &mut Env<'_>,
 ) -> Option<Command> {
-    let trigger = RotationType::Automatic;
+    let now = view.region_time();
     if key.multi_region.is_none() {
         let material = material::draw(env, &key.id, key.spec).ok()?;
-        let most_on_demand = env.settings.quotas.on_demand_rotations;
         return Some(Command::Rotate {
             key: key.id,
             material,
             trigger,
-            most_on_demand,
+            most_on_demand: u32::MAX,
         });
     }
     // One record at a time (rule 2). What is not proposed now is still due in the next round.

@@ -46,7 +46,7 @@ pub use decision::{
     AuditFacts, Call, Circumstances, Decision, Elsewhere, Pending, RecipientFacts, RespondError,
     Transport, Wait, prepare::prepare, weight::Weight,
 };
-pub use due::due_proposals;
+pub use due::{due_proposals, forced_rotation};
 pub use env::{Env, KeyRing};
 pub use error::{AliasRule, Denial, Error, ImportFault, Quota, TagFault};
 pub use kms_policy::{MalformedPolicy, PolicySource};

@@ -96,6 +96,11 @@ pub enum OrderedAction {
         /// The SHA-256 of the encoded Region and changes.
         digest: [u8; 32],
     },
+    /// Gives one node new secrets, once.
+    Deliver {
+        /// The SHA-256 of that node's challenge and the encoded delivery.
+        digest: [u8; 32],
+    },
 }
 
 /// Tells operators' signatures from others; nothing in here knows certificates.
@@ -183,6 +188,7 @@ impl Order {
             | OrderedAction::RestoreSecrets { .. }
             | OrderedAction::ImportAudit { .. }
             | OrderedAction::RepeatRevocations { .. }
+            | OrderedAction::Deliver { .. }
             | OrderedAction::ReadmitNode(_) => false,
         }
     }

@@ -75,6 +75,8 @@ impl Level {
     pub const STORED_ALARMS: Self = Self(9);
     /// A Region records when its clocks were set back, and how far its peers' clocks are off.
     pub const CLOCK_SETBACKS: Self = Self(9);
+    /// Nodes store keys and certificates that the kit delivers. An earlier release ignores those.
+    pub const DELIVERIES: Self = Self(9);
 
     /// The newest level of the previous release, and the lowest at which this one serves.
     pub const FLOOR: Self = Self(8);

@@ -30,6 +30,7 @@ pub const ALL: &[BuiltIn] = built_in![
     "leader-loss",
     "rolling-restart",
     "node-replace",
+    "stolen-node",
     "region-return",
     "partition",
     "split-promotion",

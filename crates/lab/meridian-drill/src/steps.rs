@@ -21,6 +21,7 @@ mod rotation;
 mod runbook;
 mod storm;
 mod succession;
+mod theft;
 mod waiting;
 
 use meridian_local::node_fault::NodeFault;
@@ -107,7 +108,8 @@ impl Context<'_> {
             Step::WaitUntil(wait) => self.wait_until(wait).await,
             Step::Check(name) => self.check(name).await,
             Step::AdvanceClock(span) => self.advance_clock(span.0).await,
-            Step::ReplaceNode(aim) => self.replace_node(aim).await,
+            Step::ReplaceNode(aim) => self.replace_node(aim, false).await,
+            Step::StealNode(aim) => self.replace_node(aim, true).await,
             Step::Snapshot(place) => self.snapshot(place).await,
             Step::Restore(place) => self.restore(place).await,
             Step::Evict(evict) => self.evict(evict).await,

@@ -8,7 +8,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Deployment",
         &[
-            "status", "init", "server", "node", "region", "cert", "secrets", "console",
+            "status", "init", "server", "node", "region", "cert", "secrets", "theft", "console",
         ],
     ),
     ("Key", &["key", "rotation", "root-key", "domain-key", "hsm"]),

@@ -2,13 +2,13 @@
 
 use clap::Args;
 use kms_os::say;
-use kms_procedures::files;
+use kms_procedures::{delivery::saved::SavedSecrets, files};
 use kms_recovery::kit::operator_dir;
 use serde_json::json;
 use std::path::PathBuf;
 
 use super::file::KitArgs;
-use crate::failure::Failure;
+use crate::{cert::offline_trust, failure::Failure};
 
 /// Flags of `kit unpack`.
 #[derive(Debug, Args)]
@@ -38,7 +38,14 @@ pub(crate) struct OperatorArgs {
 
 pub(super) fn unpack(args: &UnpackArgs) -> Result<(), Failure> {
     let kit = args.kit.open()?;
-    files::create(&args.output, |dir| kit.write_authority_dir(dir))?;
+    let operator_dir = offline_trust().operator_dir;
+    let saved = operator_dir
+        .map(|it| SavedSecrets::open(&it, &kit))
+        .transpose()?;
+    files::create(&args.output, |dir| {
+        kit.write_authority_dir(dir)?;
+        saved.iter().try_for_each(|saved| saved.unpack(dir))
+    })?;
     say::answer(args.json, &json!({ "output": args.output }), || {
         say!(
             "`{}` is as secret as the kit: delete it after use.",

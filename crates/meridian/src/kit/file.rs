@@ -36,7 +36,17 @@ pub(crate) struct KitOpenerArgs {
 pub(crate) struct KitArgs {
     /// The recovery kit.
     #[arg(long, value_name = "FILE")]
-    pub(super) kit: PathBuf,
+    pub(crate) kit: PathBuf,
+    #[command(flatten)]
+    opener: KitOpenerArgs,
+}
+
+/// The recovery kit of a command that can deliver secrets.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct DeliveryArgs {
+    /// The recovery kit. With it, the command gives the running nodes their new secrets itself.
+    #[arg(long, value_name = "FILE")]
+    kit: Option<PathBuf>,
     #[command(flatten)]
     opener: KitOpenerArgs,
 }
@@ -55,6 +65,12 @@ pub(crate) struct SealKitArgs {
 impl KitArgs {
     pub(crate) fn open(&self) -> Result<Kit, Failure> {
         self.opener.open(&self.kit)
+    }
+}
+
+impl DeliveryArgs {
+    pub(crate) fn open(&self) -> Result<Option<Kit>, Failure> {
+        self.kit.as_ref().map(|it| self.opener.open(it)).transpose()
     }
 }
 

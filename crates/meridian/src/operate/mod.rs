@@ -21,6 +21,7 @@ pub mod rotation;
 pub mod safe_to_delete;
 pub(crate) mod secrets;
 pub mod target;
+pub(crate) mod theft;
 
 use kms_os::{say, say_err};
 use kms_procedures::{ChangeReport, Remainder};
@@ -36,6 +37,12 @@ pub(crate) fn print_summary(summary: &str, as_json: bool) {
 /// Prints a procedure's last step, and fails if anything is left.
 pub(crate) fn print_report(mut report: ChangeReport, as_json: bool) -> Result<(), Failure> {
     print_summary(&report.steps.pop().unwrap_or_default(), as_json);
+    Ok(Remainder::conclude(&report.remainders)?)
+}
+
+/// Prints all steps of a procedure, and fails if anything is left.
+pub(crate) fn print_steps(report: &ChangeReport, as_json: bool) -> Result<(), Failure> {
+    print_summary(&report.steps.join("\n"), as_json);
     Ok(Remainder::conclude(&report.remainders)?)
 }
 

@@ -2,33 +2,40 @@
 //! (docs/operate/root-keys.md).
 
 mod rotate;
+mod seal;
 
 use clap::{Args, Subcommand};
 use kms_admin::admin_messages as messages;
 use kms_crypto::ShareCount;
-use kms_node::keys::root_tokens;
 use kms_os::say;
 use kms_procedures::{
-    Remainder,
-    root_key::{self, ShareDirectory, retire::RetirementReport},
+    ChangeReport, Remainder,
+    delivery::{
+        keys::{KeyChange, KeyDelivery},
+        saved::SavedSecrets,
+    },
+    kit::Kit,
+    root_key::{self, retire::RetirementReport},
 };
-use kms_rootkey::{FileProvider, Opener, Recipients};
+use kms_rootkey::{FileProvider, Opener};
 use kms_types::Region;
 use serde_json::json;
 use std::path::PathBuf;
 
 use crate::{
     failure::Failure,
-    opener::{OpenerArgs, ask, read_passphrase, read_tokens, share_count},
+    kit::file::DeliveryArgs,
+    opener::{OpenerArgs, share_count},
     operate::{print_summary, target::Target},
 };
 
 /// Commands of `meridian root-key`.
 #[derive(Debug, Subcommand)]
 pub enum RootKeyCommand {
-    /// Create a new root key for a Region. Earlier keys remain valid until `retire`.
+    /// Replace a Region's root key. With --file, earlier keys remain valid until `retire`.
     #[command(after_help = "Examples:
-  meridian root-key rotate --in us-east-1       the whole rotation, in a local cluster
+  meridian root-key rotate --in us-east-1 --kit recovery.kit
+  meridian root-key rotate --in us-east-1       in a local cluster
   meridian root-key rotate --file root.key      adds a key to the file; copy the file to every node, then run
   meridian root-key retire --file root.key --admin 10.1.0.11:9101 --ca ca.pem --cert operator.pem --key-file operator.key")]
     Rotate(RotateArgs),
@@ -38,13 +45,14 @@ pub enum RootKeyCommand {
     #[command(after_help = "Examples:
   meridian root-key retire --file root.key --admin 10.1.0.11:9101 --ca ca.pem --cert operator.pem --key-file operator.key")]
     Retire(RetireArgs),
-    /// Encrypt a root key file with a passphrase, shares or PKCS#11 tokens. If you combine these
-    /// methods, any one of them unlocks it.
+    /// Give a Region a root key that is encrypted with a passphrase, shares or PKCS#11 tokens. If
+    /// you combine these methods, any one of them unlocks it.
     #[command(after_help = "Examples:
-  meridian root-key seal --file root.key                             asks for the passphrase
-  meridian root-key seal --file root.key --new-shares 3/5 --output ./shares
-  meridian root-key seal --file root.key --new-tokens meridian.toml  for its [[root_key.token]] entries
-Then copy the file to every node. A node must be unlocked after each start, unless it has `passphrase_file` or tokens under [root_key].")]
+  meridian root-key seal --in us-east-1 --kit recovery.kit           asks for the passphrase
+  meridian root-key seal --in us-east-1 --kit recovery.kit --new-shares 3/5 --output ./shares
+  meridian root-key seal --in us-east-1 --kit recovery.kit --new-tokens meridian.toml
+  meridian root-key seal --file root.key                             only seals that file, which you copy to every node
+A node must be unlocked after each start, unless it has `passphrase_file` or tokens under [root_key].")]
     Seal(SealArgs),
     /// Unlock the sealed root key on a Region's locked nodes.
     #[command(after_help = "Examples:
@@ -79,9 +87,11 @@ pub struct RegionArgs {
 /// Flags of `root-key seal`.
 #[derive(Debug, Args)]
 pub struct SealArgs {
-    /// The root key file; it is replaced.
-    #[arg(long, value_name = "FILE")]
-    file: PathBuf,
+    /// A root key file to seal in place, instead of --kit.
+    #[arg(long, value_name = "FILE", required_unless_present = "kit", conflicts_with_all = ["kit", "region"])]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    kit: DeliveryArgs,
     /// A file with the new passphrase [default: prompt for it, unless there are shares or tokens].
     #[arg(long, value_name = "FILE")]
     new_passphrase_file: Option<PathBuf>,
@@ -97,9 +107,8 @@ pub struct SealArgs {
     output: Option<PathBuf>,
     #[command(flatten)]
     opener: OpenerArgs,
-    /// Print JSON.
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    region: RegionArgs,
 }
 
 /// Flags of `root-key unlock`.
@@ -117,8 +126,10 @@ pub struct RotateArgs {
     /// A copy of the root key file that the Region's nodes have. With operator access, the Region
     /// is asked which keys are retired. Offline, a file with several keys stays unchanged
     /// [default: the file of a Region of a local cluster].
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with = "kit")]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    kit: DeliveryArgs,
     #[command(flatten)]
     opener: OpenerArgs,
     #[command(flatten)]
@@ -142,7 +153,7 @@ pub struct RetireArgs {
 pub async fn run(command: &RootKeyCommand) -> Result<(), Failure> {
     match command {
         RootKeyCommand::Rotate(args) => rotate::run(args).await,
-        RootKeyCommand::Seal(args) => seal(args).await,
+        RootKeyCommand::Seal(args) => seal::run(args).await,
         RootKeyCommand::Unlock(args) => unlock(args).await,
         RootKeyCommand::Retire(args) => retire(args).await,
     }
@@ -173,74 +184,21 @@ async fn retire(args: &RetireArgs) -> Result<(), Failure> {
     Ok(root_key::retire::retire(&access, args.region.region.as_ref(), &file, show).await?)
 }
 
-async fn seal(args: &SealArgs) -> Result<(), Failure> {
-    let file = FileProvider::new(&args.file);
-    let output = args.output.as_deref();
-    let output = output.map(|path| ShareDirectory::check(path, &file));
-    let output = output.transpose()?;
-    let from_file = args.new_passphrase_file.as_deref().map(read_passphrase);
-    let from_file = from_file.transpose()?;
-    let file = match (args.opener.open(file.clone()), &from_file) {
-        // An interrupted run may already have sealed it for the new passphrase.
-        (Err(error), Some(new)) => {
-            let opened = file.opened_by(&Opener::Passphrase(new.clone()));
-            opened.map_err(|_| error)?
-        }
-        (opened, _) => opened?,
+/// Replaces the root key on the running nodes.
+async fn deliver(
+    args: &RegionArgs,
+    kit: &Kit,
+    change: KeyChange<'_>,
+) -> Result<ChangeReport, Failure> {
+    let access = &args.access.open()?;
+    let job = KeyDelivery {
+        access,
+        region: args.region.as_ref(),
+        kit,
+        saved: &SavedSecrets::of(access, kit)?,
+        change,
     };
-    let passphrase = match (from_file, args.new_shares) {
-        (Some(passphrase), _) => Some(passphrase),
-        (None, Some(_)) => None,
-        (None, None) if args.new_tokens.is_some() => None,
-        (None, None) => {
-            let typed = ask("New passphrase: ")?;
-            if ask("Repeat it: ")? != typed {
-                return Err(Failure::Mistyped);
-            }
-            Some(typed)
-        }
-    };
-    let mut recipients = Recipients {
-        passphrase,
-        shares: args.new_shares,
-        tokens: Vec::new(),
-    };
-    let tokens = args.new_tokens.as_deref().map(read_tokens).transpose()?;
-    for token in tokens.iter().flatten() {
-        kms_os::say_err!("Creating a key in token `{}`...", token.label);
-        recipients
-            .tokens
-            .push(root_tokens::new_recipient(token).await?);
-    }
-    let written = root_key::seal(&file, &recipients, output.as_ref())?;
-    let answer = json!({ "file": args.file, "shares": written });
-    say::answer(args.json, &answer, || {
-        say!(
-            "`{}` is sealed: put it on every node of the Region.",
-            args.file.display()
-        );
-        for (_, secret) in &recipients.tokens {
-            say!(
-                "Token `{}` unlocks it with its key `{}`.",
-                secret.token,
-                secret.key
-            );
-        }
-        say!(
-            "Older copies can unlock the Region until you run `meridian root-key rotate` and \
-             `retire`."
-        );
-        if let (Some(count), Some(output)) = (args.new_shares, &args.output) {
-            say!(
-                "Give each person one of the {} shares in `{}`, and delete them here: any {} \
-                 unlock it.",
-                count.made,
-                output.display(),
-                count.needed
-            );
-        }
-    });
-    Ok(())
+    Ok(job.run().await?)
 }
 
 async fn unlock(args: &UnlockArgs) -> Result<(), Failure> {

@@ -1,20 +1,26 @@
 //! `meridian secrets`, and the same list at the end of `kit replace` and `region rekey`.
 
 use clap::Args;
+use kms_admin::confirm::ConfirmArgs;
 use kms_os::{say, table::escape_text, verdict::Checks};
-use kms_procedures::thefts::{self, Exposures};
+use kms_procedures::{
+    delivery::credential,
+    thefts::{self, Exposures},
+};
 use kms_types::Region;
 use serde_json::{Value, json};
+use std::path::PathBuf;
 
-use super::{notify, target::Target};
-use crate::failure::Failure;
+use super::{notify, print_steps, target::Target};
+use crate::{failure::Failure, kit::file::KitOpenerArgs};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   meridian secrets
   meridian secrets --acknowledge old-data --acknowledge thief-changes
+  meridian secrets --replace AKIAIOSFODNN7EXAMPLE --kit recovery.kit
 
-`kit replace --stolen` and `region rekey --stolen` report a theft. This command then fails until
-each secret is replaced or acknowledged.";
+`meridian theft` and `--stolen` report a theft. This command then fails until each secret is
+replaced or acknowledged.";
 
 #[derive(Debug, Args)]
 pub(crate) struct SecretsArgs {
@@ -28,6 +34,17 @@ pub(crate) struct SecretsArgs {
     /// Like --stolen-kit, for a node of this Region.
     #[arg(long, value_name = "REGION", conflicts_with = "acknowledge")]
     stolen_node: Option<Region>,
+    /// Give the root or service with this access key id a new secret, and write that to
+    /// `credentials` in the operator directory.
+    #[arg(long, value_name = "ID", requires = "kit", conflicts_with_all = ["acknowledge", "stolen_kit", "stolen_node"])]
+    replace: Option<String>,
+    /// The recovery kit, for --replace.
+    #[arg(long, value_name = "FILE", requires = "replace")]
+    kit: Option<PathBuf>,
+    #[command(flatten)]
+    opener: KitOpenerArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
     #[command(flatten)]
     access: Target,
     /// Print JSON.
@@ -37,6 +54,11 @@ pub(crate) struct SecretsArgs {
 
 pub(crate) async fn run(args: SecretsArgs) -> Result<(), Failure> {
     let access = args.access.open()?;
+    if let Some((id, kit)) = args.replace.as_ref().zip(args.kit.as_ref()) {
+        let report =
+            credential::replace(&access, &args.opener.open(kit)?, id, &args.confirm).await?;
+        return print_steps(&report, args.json);
+    }
     let exposures = match (&args.stolen_node, &args.acknowledge[..]) {
         (Some(region), _) => thefts::report_node(&access, region, notify).await?,
         _ if args.stolen_kit => thefts::report_kit(&access, notify).await,

@@ -69,7 +69,8 @@ impl Target {
         match words[..] {
             ["local", ..] => DirArgs::from_arg_matches(matches).ok().map(Self::Local),
             // It changes only that file.
-            ["root-key", "rotate"] if matches.contains_id("file") => None,
+            ["root-key", "rotate" | "seal"] if matches.contains_id("file") => None,
+            ["cert", "renew"] if matches.contains_id("ca_dir") => None,
             _ => Self::from_arg_matches(matches).ok(),
         }
     }

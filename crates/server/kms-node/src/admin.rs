@@ -6,6 +6,7 @@ mod audited;
 mod backup;
 mod clock;
 mod cost;
+mod delivery;
 mod deployment;
 mod domain_keys;
 mod explain;
@@ -72,6 +73,7 @@ pub(crate) struct Admin {
     pub(crate) access_keys: Arc<AccessKeys>,
     pub(crate) key_files: Arc<KeyFiles>,
     pub(crate) root_tokens: Arc<RootTokens>,
+    pub(crate) challenge: delivery::Challenge,
     pub(crate) started: Instant,
 }
 
@@ -457,7 +459,8 @@ impl AdminHandler for Admin {
     }
 
     async fn retire_root_keys(&self, request: pb::RetireRootKeysRequest) -> Reply<pb::ChangeReply> {
-        let parameters = json!({ "keep": request.keep });
+        let parameters =
+            json!({ "keep": request.keep, "acceptsMajority": request.accepts_majority });
         let retiring = self.retire_root_keys(&request);
         self.audited("RetireRootKeys", parameters, retiring).await
     }
@@ -495,6 +498,10 @@ impl AdminHandler for Admin {
             self.take_secrets(request),
         )
         .await
+    }
+
+    async fn deliver(&self, request: pb::DeliverRequest) -> Reply<pb::DeliverReply> {
+        self.take_delivery(request).await
     }
 
     async fn repeat_revocations(

@@ -68,6 +68,9 @@ pub struct NodeConfig {
     /// The signed public part of the recovery kit, from `kit.pub` beside the configuration.
     #[serde(skip)]
     pub kit_registration: Option<kms_state::SignedOrder>,
+    /// Where the node keeps what the kit delivers, beside the configuration.
+    #[serde(skip)]
+    pub delivered: crate::keys::delivered::Delivered,
     /// The settings and accounts that backups carry for `meridian recover`.
     #[serde(skip)]
     pub profile: Option<ProfileSource>,

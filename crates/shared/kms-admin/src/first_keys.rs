@@ -38,7 +38,7 @@ impl RootCredential {
         let id: String = entropy.array::<16>().iter().filter_map(symbol).collect();
         Self {
             access_key_id: format!("AKIA{id}"),
-            secret_access_key: STANDARD.encode(entropy.array::<30>()),
+            secret_access_key: draw_secret(entropy),
         }
     }
 }
@@ -58,4 +58,9 @@ pub fn write_region_keys(
         FileProvider::create(path, entropy).map_err(cannot_create(what))?;
     }
     Ok(hex::encode(SigningKey::from_seed(seed).verifying().0))
+}
+
+/// Returns a new secret access key.
+pub fn draw_secret(entropy: &mut dyn Entropy) -> String {
+    STANDARD.encode(entropy.array::<30>())
 }

@@ -104,6 +104,17 @@ impl Observations {
             }
         }
         health.add_region(best);
+        let with_seal = |it| {
+            self.views_of(region)
+                .find(|view| view.is_root_key_sealed == Some(it))
+        };
+        if let (Some(clear), Some(_)) = (with_seal(false), with_seal(true)) {
+            health.alarms.push(format!(
+                "the root key is sealed, but node {} has it in clear: run `meridian root-key seal \
+                 --kit`, or give that node the sealed file",
+                clear.node
+            ));
+        }
         let split = check_one_copy(self.views_of(region)).err();
         health.alarms.extend(split.map(|error| error.to_string()));
         health.availability = match (

@@ -5,6 +5,7 @@ pub mod access;
 pub mod access_model;
 pub mod backup;
 pub mod confirm;
+pub mod delivery;
 pub mod deployment;
 mod error;
 pub mod first_keys;

@@ -79,6 +79,9 @@ pub struct NodeView {
     pub root_keys: Vec<String>,
     /// The newest root key in the node's file; empty on a witness.
     pub own_root_key: String,
+    /// Whether that file is sealed.
+    #[serde(skip)]
+    pub is_root_key_sealed: Option<bool>,
     /// The labels of the PKCS#11 tokens that open that file.
     pub root_key_tokens: Vec<String>,
     /// True if it makes scheduled backups when it leads.
@@ -410,6 +413,7 @@ pub(crate) fn view(status: messages::NodeStatus) -> NodeView {
             .collect(),
         root_keys: status.root_keys,
         own_root_key: status.own_root_key,
+        is_root_key_sealed: status.is_root_key_sealed,
         backups_configured: status.backups_configured,
         root_key_tokens: status.root_key_tokens,
         signing_keys: status.signing_keys,

@@ -155,6 +155,8 @@ pub trait AdminHandler: Send + Sync + 'static {
     async fn rescue_key(&self, request: pb::RescueKeyRequest) -> Reply<pb::RescueKeyReply>;
     /// Gives the identity home the secrets of access keys.
     async fn restore_secrets(&self, request: pb::RestoreSecretsRequest) -> Reply<pb::ChangeReply>;
+    /// Takes new keys, certificates or secrets from the holder of the kit.
+    async fn deliver(&self, request: pb::DeliverRequest) -> Reply<pb::DeliverReply>;
     /// Repeats the revocations in the backup of a former identity home.
     async fn repeat_revocations(
         &self,
@@ -284,7 +286,8 @@ macro_rules! time_limit {
 macro_rules! calls {
     (
         {$(#[$doc:meta] $call:ident($request:ident) -> $reply:ident $(, $limit:ident)?;)*}
-        secret {$(#[$secret_doc:meta] $secret:ident($secret_request:ident);)*}
+        secret {$(#[$secret_doc:meta] $secret:ident($secret_request:ident)
+            -> $secret_reply:ident;)*}
         signed {
             $(#[$signed_doc:meta] $signed:ident($signed_request:ident) -> $signed_reply:ident;)*
         }
@@ -317,7 +320,7 @@ macro_rules! calls {
             $(async fn $secret(
                 &self,
                 request: Request<pb::$secret_request>,
-            ) -> Result<Response<pb::ChangeReply>, Status> {
+            ) -> Result<Response<pb::$secret_reply>, Status> {
                 Ok(Response::new(self.0.$secret(request.into_inner()).await?))
             })*
             $(async fn $signed(
@@ -330,7 +333,7 @@ macro_rules! calls {
 
         impl PinnedClient {
             $(#[$secret_doc]
-            pub async fn $secret(&mut self, request: pb::$secret_request) -> Reply<pb::ChangeReply> {
+            pub async fn $secret(&mut self, request: pb::$secret_request) -> Reply<pb::$secret_reply> {
                 Ok(self.rpc.$secret(within(ADMIN_TIMEOUT, request)).await?.into_inner())
             })*
         }
@@ -566,9 +569,11 @@ calls! {
     }
     secret {
         /// Opens the sealed root key file of this node.
-        unlock_root_key(UnlockRootKeyRequest);
+        unlock_root_key(UnlockRootKeyRequest) -> ChangeReply;
         /// Gives the identity home the secrets of access keys.
-        restore_secrets(RestoreSecretsRequest);
+        restore_secrets(RestoreSecretsRequest) -> ChangeReply;
+        /// Gives this node new keys, certificates or secrets.
+        deliver(DeliverRequest) -> DeliverReply;
     }
     signed {
         /// Makes the node's Region primary of keys.

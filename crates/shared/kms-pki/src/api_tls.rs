@@ -124,13 +124,22 @@ impl ApiTls {
 
     /// Looks at the files once. With an error, connections go on getting what they got before.
     pub async fn reload(&self) -> Result<Reloaded, ApiTlsError> {
-        let contents = Contents::read(&self.files).await?;
+        self.reload_with(self.files.cert.clone()).await
+    }
+
+    /// Like [`Self::reload`], with the certificate in another file.
+    pub async fn reload_with(&self, cert: PathBuf) -> Result<Reloaded, ApiTlsError> {
+        let files = TlsFiles {
+            cert,
+            ..self.files.clone()
+        };
+        let contents = Contents::read(&files).await?;
         let hash = contents.hash();
         let mut seen = self.seen.lock();
         if *seen == hash {
             return Ok(Reloaded::Unchanged);
         }
-        *self.served.write() = contents.configs(&self.files)?;
+        *self.served.write() = contents.configs(&files)?;
         *seen = hash;
         Ok(Reloaded::Changed)
     }

@@ -187,8 +187,7 @@ impl Authority {
 
     /// Certifies the P-256 key in another authority's certificate as `peer`, and returns the PEM.
     pub fn recertify(&self, peer: &TlsPeer, pem: &str, now: Timestamp) -> Result<String, PkiError> {
-        let key = crate::validity::public_key_of(pem).filter(|point| point.len() == 65);
-        let key = P256Point(key.ok_or(rcgen::Error::UnsupportedSignatureAlgorithm)?);
+        let key = P256Point::of(pem)?;
         let mut params = leaf_params(peer)?;
         set_validity(&mut params, now, LEAF_DAYS)?;
         Ok(params.signed_by(&key, &self.issuer)?.pem())
@@ -246,6 +245,14 @@ impl Authority {
 
 /// An uncompressed public key, whose private half is on a node.
 struct P256Point(Vec<u8>);
+
+impl P256Point {
+    fn of(certificate_pem: &str) -> Result<Self, rcgen::Error> {
+        let key = crate::validity::public_key_of(certificate_pem).filter(|it| it.len() == 65);
+        key.map(Self)
+            .ok_or(rcgen::Error::UnsupportedSignatureAlgorithm)
+    }
+}
 
 impl rcgen::PublicKeyData for P256Point {
     fn der_bytes(&self) -> &[u8] {

@@ -1,6 +1,6 @@
 //! Protects any secret with a passphrase or shares, in the same way as a root key file.
 
-use kms_crypto::RootKey;
+use kms_crypto::{RootKey, SealingKey};
 use kms_types::Entropy;
 use zeroize::Zeroizing;
 
@@ -25,6 +25,7 @@ pub fn seal(
     let filler = RootKeys::one(RootKey::generate(entropy));
     let sealed = SealedKeys::seal(&filler, &recipients, entropy);
     Ok(sealed.and_then(|(sealed, under, shares)| {
+        let under = SealingKey::from_secret(under.as_slice())?;
         let content = hex::encode(under.seal(CONTENT, secret, entropy).ok()?);
         Some((format!("{}{CONTENT}{content}\n", sealed.encode()), shares))
     }))

@@ -13,8 +13,8 @@ use std::{
 use zeroize::Zeroizing;
 
 use crate::{
-    Opener, Recipients, RootKeyError, RootKeyProvider, RootKeys, TokenSecret, WrittenShare,
-    file_format, passphrase,
+    Opener, Recipients, RootKeyError, RootKeyProvider, RootKeys, Seal, TokenSecret, WrittenShare,
+    file_format,
     sealed_format::{self, MOST_BYTES, SealedKeys},
 };
 
@@ -34,8 +34,6 @@ enum Content {
 /// Any permission of group or others.
 const OTHERS: u32 = 0o077;
 const GROUP_READ: u32 = 0o040;
-/// So many fit into a file that is read again.
-const MOST_TOKENS: usize = 16;
 
 impl FileProvider {
     /// A provider over an existing file; nothing is read yet.
@@ -120,39 +118,69 @@ impl FileProvider {
         recipients: &Recipients,
         entropy: &mut dyn Entropy,
     ) -> Result<(String, Vec<WrittenShare>), RootKeyError> {
-        let none = || RootKeyError::NoRecipient {
-            path: self.path.clone(),
-        };
-        let is_for_people = recipients.passphrase.is_some() || recipients.shares.is_some();
-        match recipients.tokens.len() {
-            0 if !is_for_people => return Err(none()),
-            // A key that cannot be copied is lost with its token, and the Region with it.
-            1 if !is_for_people => return Err(RootKeyError::OneToken),
-            count if count > MOST_TOKENS => return Err(none()),
-            _ => {}
+        let (seal, shares) = Seal::new(keys, recipients, &self.path, entropy)?;
+        Ok((seal.text, shares))
+    }
+
+    /// Returns the seal of an opened file, or `None` for a clear one.
+    fn own_seal(&self) -> Result<Option<(SealedKeys, Arc<SealingKey>)>, RootKeyError> {
+        match (self.content()?, &self.opened) {
+            (Content::Clear(_), _) => Ok(None),
+            // The file may have been sealed anew since it was opened.
+            (Content::Sealed(sealed), Some(under)) => match sealed.open(under) {
+                Some(_) => Ok(Some((sealed, under.clone()))),
+                None => Err(self.not_opened()),
+            },
+            (Content::Sealed(_), None) => Err(self.sealed()),
         }
-        let passphrase = recipients.passphrase.as_ref();
-        let recipients = Recipients {
-            passphrase: passphrase
-                .map(|it| passphrase::for_sealing(it))
-                .transpose()?,
-            ..recipients.clone()
+    }
+
+    /// Returns the content of a file that has `keys`, for the same recipients as this one.
+    pub fn text_with(
+        &self,
+        keys: &RootKeys,
+        entropy: &mut dyn Entropy,
+    ) -> Result<Zeroizing<Vec<u8>>, RootKeyError> {
+        self.text(self.own_seal()?, keys, entropy)
+    }
+
+    /// Writes `keys` to `path`, for the recipients of `seal` or else for those of this file.
+    /// Returns that file, opened.
+    pub fn write_to(
+        &self,
+        path: &Path,
+        keys: &RootKeys,
+        seal: Option<&Seal>,
+        entropy: &mut dyn Entropy,
+    ) -> Result<Self, RootKeyError> {
+        let seal = match seal {
+            Some(seal) => Some(seal.parse().ok_or_else(|| self.not_opened())?),
+            None => self.own_seal()?,
         };
-        let sealed = SealedKeys::seal(keys, &recipients, entropy);
-        let (sealed, _, shares) = sealed.ok_or_else(none)?;
-        let text = sealed.encode();
-        let opens = |opener| {
-            let sealed = SealedKeys::decode(&text)?;
-            sealed.open(&sealed.open_by(&opener)?)
+        let file = Self {
+            path: path.to_owned(),
+            opened: seal.as_ref().map(|(_, under)| under.clone()),
         };
-        let mut openers = (recipients.tokens.into_iter())
-            .map(|(secret, _)| Opener::Token(secret))
-            .chain(recipients.passphrase.map(Opener::Passphrase))
-            .chain(recipients.shares.map(|_| Opener::Shares(shares.clone())));
-        match openers.all(|opener| opens(opener).as_ref() == Some(keys)) {
-            true => Ok((text, shares)),
-            false => Err(self.unverified()),
+        let text = file.text(seal, keys, entropy)?;
+        kms_os::file::replace(path, &text).map_err(io_error("write", path))?;
+        match file.root_keys()? == *keys {
+            true => Ok(file),
+            false => Err(file.unverified()),
         }
+    }
+
+    fn text(
+        &self,
+        seal: Option<(SealedKeys, Arc<SealingKey>)>,
+        keys: &RootKeys,
+        entropy: &mut dyn Entropy,
+    ) -> Result<Zeroizing<Vec<u8>>, RootKeyError> {
+        let Some((mut sealed, under)) = seal else {
+            return Ok(keys.to_clear_text());
+        };
+        let replaced = sealed.replace(keys, &under, entropy);
+        replaced.ok_or_else(|| self.not_opened())?;
+        Ok(sealed.encode().into_bytes().into())
     }
 
     /// Writes a fresh root key to a new file, durably. Never overwrites: a lost root key loses its
@@ -212,15 +240,7 @@ impl FileProvider {
 
     /// Other keys for whoever could read those before.
     fn replace(&self, keys: &RootKeys, entropy: &mut dyn Entropy) -> Result<(), RootKeyError> {
-        match (self.content()?, &self.opened) {
-            (Content::Clear(_), _) => self.replace_text(&file_format::encode(keys)),
-            (Content::Sealed(mut sealed), Some(under)) => {
-                let replaced = sealed.replace(keys, under, entropy);
-                replaced.ok_or_else(|| self.not_opened())?;
-                self.replace_text(sealed.encode().as_bytes())
-            }
-            (Content::Sealed(_), None) => Err(self.sealed()),
-        }
+        self.replace_text(&self.text_with(keys, entropy)?)
     }
 
     fn sealed(&self) -> RootKeyError {

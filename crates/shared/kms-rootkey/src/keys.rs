@@ -3,6 +3,7 @@
 
 use kms_crypto::{RecipientId, RootKey};
 use std::sync::Arc;
+use zeroize::Zeroizing;
 
 /// One root key or more; the newest first.
 #[derive(Debug, Clone)]
@@ -12,6 +13,14 @@ pub struct RootKeys {
 }
 
 impl RootKeys {
+    /// The number of keys that a file can hold.
+    pub const MAX_IN_FILE: usize = crate::file_format::MOST_KEYS;
+
+    /// Returns the content of a file that is not sealed.
+    pub fn to_clear_text(&self) -> Zeroizing<Vec<u8>> {
+        crate::file_format::encode(self)
+    }
+
     /// One key alone.
     pub fn one(key: impl Into<Arc<RootKey>>) -> Self {
         Self {
@@ -21,8 +30,8 @@ impl RootKeys {
     }
 
     /// None for no keys at all.
-    pub(crate) fn from_newest_on(keys: impl IntoIterator<Item = RootKey>) -> Option<Self> {
-        let mut keys = keys.into_iter().map(Arc::new);
+    pub fn from_newest_on(keys: impl IntoIterator<Item: Into<Arc<RootKey>>>) -> Option<Self> {
+        let mut keys = keys.into_iter().map(Into::into);
         Some(Self {
             newest: keys.next()?,
             earlier: keys.collect(),

@@ -7,6 +7,7 @@ mod file;
 mod file_format;
 mod keys;
 mod passphrase;
+mod seal;
 mod sealed_format;
 #[cfg(test)]
 mod seeded;
@@ -14,6 +15,7 @@ mod seeded;
 pub use error::RootKeyError;
 pub use file::FileProvider;
 pub use keys::RootKeys;
+pub use seal::Seal;
 pub use sealed_format::{NotAShare, Opener, Recipients, TokenSecret, WrittenShare};
 
 /// A place that yields the Region's root keys to its nodes.

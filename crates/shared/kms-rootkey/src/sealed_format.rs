@@ -96,8 +96,9 @@ impl SealedKeys {
         keys: &RootKeys,
         recipients: &Recipients,
         entropy: &mut dyn Entropy,
-    ) -> Option<(Self, SealingKey, Vec<WrittenShare>)> {
-        let under = SealingKey::generate(entropy);
+    ) -> Option<(Self, Zeroizing<[u8; 32]>, Vec<WrittenShare>)> {
+        let secret = Zeroizing::new(entropy.array());
+        let under = SealingKey::from_secret(secret.as_slice())?;
         let mut sealed = Self {
             recipients: Vec::new(),
             keys: Vec::new(),
@@ -136,7 +137,7 @@ impl SealedKeys {
             sealed.add(recipient, &under, &SealingKey::from_secret(bytes)?, entropy)?;
         }
         sealed.replace(keys, &under, entropy)?;
-        Some((sealed, under, written))
+        Some((sealed, secret, written))
     }
 
     /// The tokens among its recipients.

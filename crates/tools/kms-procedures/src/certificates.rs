@@ -64,9 +64,7 @@ pub fn renew(trust: &OfflineTrust, ca_dir: &Path, paths: &[PathBuf]) -> Result<(
 
 /// Revokes the operator's certificate in `path`, in every Region that responds.
 pub async fn revoke(access: &Access, path: &Path) -> Result<RevocationReport, ProcedureError> {
-    let text = kms_os::file::read(path).map_err(io_error("read", path))?;
-    let key = operator_of(&text);
-    let key = key.ok_or_else(|| ProcedureError::NotOperatorCertificate(path.to_owned()))?;
+    let key = operator_in(path)?;
     // This operator could not repeat the command for a Region that was away.
     if access.operator().is(&key.0) {
         return Err(ProcedureError::OwnCertificate);
@@ -97,6 +95,11 @@ pub async fn revoke(access: &Access, path: &Path) -> Result<RevocationReport, Pr
         }
     }
     Ok(report)
+}
+
+pub(crate) fn operator_in(path: &Path) -> Result<OperatorKey, ProcedureError> {
+    let text = kms_os::file::read(path).map_err(io_error("read", path))?;
+    operator_of(&text).ok_or_else(|| ProcedureError::NotOperatorCertificate(path.to_owned()))
 }
 
 /// Returns the summary, and whether the Region passes the revocation on.

@@ -60,6 +60,14 @@ pub enum ProcedureError {
          recover`"
     )]
     HomeSilent,
+    #[error("the theft is not recorded ({0}). Start or recover a Region, and repeat the command")]
+    TheftUnreported(String),
+    #[error(
+        "the theft is reported, but the stolen node is the only one of `{0}`. If it still runs, add \
+         another with `meridian node prepare`. Otherwise run `meridian recover --lost {0}`, and \
+         use its operator directory. Then repeat this command"
+    )]
+    OnlyNodeStolen(Region),
     #[error(
         "both {0} and {1} take themselves for the identity home. Restore the links between the \
          Regions, and repeat the command"
@@ -134,6 +142,11 @@ pub enum ProcedureError {
          `root.key`, and repeat the command"
     )]
     OtherSigningKey(NodeId),
+    #[error(
+        "node {0} has a root key that the Region does not use: give it a member's `root.key`, and \
+         repeat the command"
+    )]
+    OtherRootKey(NodeId),
     #[error("node {0} is not a member: add it first")]
     NotMember(NodeId),
     #[error(

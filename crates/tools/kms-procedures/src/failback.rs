@@ -223,6 +223,14 @@ impl FailbackReport {
     fn add_remainders(&mut self, plan: &FailbackPlan, to: &Region) {
         let why = match (plan.lacks_level, plan.has_record) {
             (true, _) => Some(BELOW_LEVEL),
+            (false, false) if !self.unchecked.is_empty() => {
+                let silent = self
+                    .unchecked
+                    .keys()
+                    .map(|region| Remainder::HolderSilent(region.clone()));
+                self.remainders.extend(silent);
+                None
+            }
             (false, false) => Some("no Region that was checked has recorded such a promotion"),
             (false, true) => None,
         };

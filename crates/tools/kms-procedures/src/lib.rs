@@ -5,6 +5,7 @@
 //! is a [`Remainder`] in its report.
 
 pub mod certificates;
+pub mod delivery;
 mod error;
 pub mod eviction;
 pub mod failback;
@@ -21,6 +22,7 @@ pub mod rekey;
 mod remainder;
 pub mod root_key;
 pub mod serving;
+pub mod theft_response;
 pub mod thefts;
 
 pub use error::{KeyError, KitError, ProcedureError};

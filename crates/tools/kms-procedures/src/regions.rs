@@ -117,7 +117,7 @@ impl RegionChange<'_> {
         confirm.of(&Cost { losses, name })?;
         let request = messages::RegionLinkRequest {
             region: region.to_string(),
-            nodes: announced,
+            nodes: announced.clone(),
             order: None,
         };
         let mut summary = leader.region_link(request).await?.summary;
@@ -129,7 +129,8 @@ impl RegionChange<'_> {
             true => Role::Data,
             false => Role::Witness,
         };
-        self.remember(region, role, nodes)?;
+        // The operator must still reach the Region until it has moved.
+        self.remember(region, role, if is_there { nodes } else { &announced })?;
         let mut remainders = self.verify(leader, region).await;
         if is_there {
             remainders.extend(self.await_contact(region, nodes).await);

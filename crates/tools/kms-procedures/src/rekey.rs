@@ -5,7 +5,7 @@
 mod key_files;
 
 use kms_admin::{
-    AdminClient, AdminError, OperatorError,
+    AdminClient, AdminError, ConfirmError, OperatorError,
     access::Access,
     admin_messages::{self as messages, NodeStatus, cost_request::Command},
     confirm::ConfirmArgs,
@@ -15,12 +15,18 @@ use kms_types::Region;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+pub(crate) use self::key_files::NewKeys;
 pub use self::key_files::{KeyFiles, signing_key_names};
-use self::key_files::{KeySwitch, NewKeys, RekeyReason};
+use self::key_files::{KeySwitch, RekeyReason};
 use crate::{
-    KeyError, Notify, ProcedureError, Remainder,
+    ChangeReport, KeyError, Notify, ProcedureError, Remainder,
+    delivery::{
+        keys::{KeyChange, KeyDelivery},
+        saved::SavedSecrets,
+    },
+    kit::Kit,
     root_key::{
-        retire::{drop_retired_keys, retire_when_enrolled},
+        retire::{drop_retired_keys, keeping, retire_when_enrolled},
         rotate_domain_key,
     },
     serving::leader_status,
@@ -87,6 +93,36 @@ impl Rekey<'_> {
         Ok(PreparedRekey { status, request })
     }
 
+    /// Gives the members new keys, signed by the kit, and switches to them.
+    pub async fn deliver(
+        &self,
+        prepared: PreparedRekey,
+        kit: &Kit,
+    ) -> Result<RekeyReport, ProcedureError> {
+        let Self { access, region, .. } = *self;
+        // The node would check it only after the delivery.
+        let typed = prepared.request.confirmation;
+        if typed != region.as_str() {
+            let name = region.to_string();
+            return Err(ConfirmError::Other { typed, name }.into());
+        }
+        let job = KeyDelivery {
+            access,
+            region: Some(region),
+            kit,
+            saved: &SavedSecrets::of(access, kit)?,
+            change: KeyChange::Rekey,
+        };
+        let ChangeReport { steps, remainders } = job.run().await?;
+        let theft = Theft::of_node(region, &prepared.status);
+        let secrets = theft.remaining(access, false).await;
+        Ok(RekeyReport {
+            steps,
+            secrets,
+            remainders,
+        })
+    }
+
     /// Adds new keys to the files, and switches to them once every member has them.
     pub async fn execute(
         &self,
@@ -111,7 +147,7 @@ impl Rekey<'_> {
         let mut steps = vec![self.switch(request, &status, &next, files).await?];
         let region = Some(self.region);
         if let (Some(keep), Some(file)) = (next.root_key, &files.root_key) {
-            let retired = retire_when_enrolled(access, region, keep, false).await?;
+            let retired = retire_when_enrolled(access, region, keeping(keep)).await?;
             steps.push(retired.summary);
             files.record_ending()?;
             steps.push(rotate_domain_key(access, region).await?);
@@ -215,8 +251,20 @@ pub async fn keys_to_rotate(
     }
 }
 
-/// Checks the signing key and the domain key; `drop_retired_keys` has checked the root key.
-fn verify(before: &NodeStatus, after: &NodeStatus, next: &NewKeys) -> Result<(), KeyError> {
+/// Checks that the Region uses only the new keys.
+pub(crate) fn verify(
+    before: &NodeStatus,
+    after: &NodeStatus,
+    next: &NewKeys,
+) -> Result<(), KeyError> {
+    if next
+        .root_key
+        .is_some_and(|key| after.root_keys != [key.to_string()])
+    {
+        return Err(KeyError::Unverified(
+            "another root key still unlocks the Region",
+        ));
+    }
     if after.known_signing_key != next.signing_key {
         return Err(KeyError::Unverified("the Region uses another signing key"));
     }

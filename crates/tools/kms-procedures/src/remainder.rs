@@ -12,6 +12,13 @@ pub struct ChangeReport {
     pub remainders: Vec<Remainder>,
 }
 
+impl ChangeReport {
+    pub(crate) fn append(&mut self, later: Self) {
+        self.steps.extend(later.steps);
+        self.remainders.extend(later.remainders);
+    }
+}
+
 /// One way in which the goal of a procedure is not known to hold. Its text says what to do.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
@@ -29,6 +36,11 @@ pub enum Remainder {
         region.escape_debug()
     )]
     KeysUnknown { region: String, count: usize },
+    #[error(
+        "{0} may have the keys: start it, and repeat the command. If it is lost, run `meridian \
+         region promote --lost {0}`"
+    )]
+    HolderSilent(Region),
     #[error("the failback is incomplete: {0} keys were skipped")]
     KeysSkipped(usize),
     #[error(
@@ -108,6 +120,13 @@ pub enum Remainder {
          repeat the command. If no stolen node had them, acknowledge them instead"
     )]
     KeysPredateTheft,
+    #[error(
+        "repeat the command when these nodes can take their new secrets:{}",
+        kms_os::table::indented_lines(.0)
+    )]
+    NotServed(Vec<String>),
+    #[error("these stolen secrets still work, perhaps from another theft: {0}")]
+    StillExposed(String),
     #[error("a later step has failed, so repeat the command: {0}")]
     StepFailed(String),
     #[error("could not check whether {what}: {why}")]

@@ -8,7 +8,7 @@ use kms_admin::{
 };
 use kms_failover::risk::secrets::{INVENTORY, SecretEntry, SecretKind, StolenFile, is_named};
 use kms_os::table::escape_text;
-use kms_state::{Level, RegionRole};
+use kms_state::{Level, RegionRole, TheftId};
 use kms_types::Region;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,12 +30,14 @@ pub struct Exposures {
     pub is_assumed: bool,
 }
 
-/// A stolen kit, or a stolen node of a Region.
+/// What was stolen.
 #[derive(Clone, Copy)]
 pub(crate) enum Theft<'a> {
     Kit,
     Node(&'a Region),
     Witness(&'a Region),
+    /// No order covers it, so each Region keeps notices.
+    OperatorDirectory,
 }
 
 /// Reports the theft of the recovery kit.
@@ -76,7 +78,8 @@ pub async fn acknowledge(access: &Access, names: &[String]) -> Result<Exposures,
     if let Some(unknown) = names.iter().find(|it| !is_known(it)) {
         return Err(ProcedureError::UnknownSecret(unknown.clone()));
     }
-    let delivery = Responders::find(access).await.acknowledge(names).await;
+    let mut responders = Responders::find(access).await;
+    let delivery = responders.acknowledge(responders.thefts(), names).await;
     // A Region of any level may also have notices.
     let request = ExposuresRequest {
         acknowledge: names.to_vec(),
@@ -85,6 +88,18 @@ pub async fn acknowledge(access: &Access, names: &[String]) -> Result<Exposures,
     let mut after = Exposures::query(access, |_| request.clone()).await;
     after.unchecked.extend(delivery.failures);
     Ok(after)
+}
+
+/// Returns the reported thefts.
+pub(crate) async fn ids(access: &Access) -> BTreeSet<TheftId> {
+    Responders::find(access).await.thefts()
+}
+
+/// Records that the nodes of these thefts are removed. Other thefts stay open.
+pub(crate) async fn acknowledge_removal(access: &Access, thefts: BTreeSet<TheftId>) {
+    let mut responders = Responders::find(access).await;
+    // A failure leaves it in the list.
+    responders.acknowledge(thefts, &["node-key".into()]).await;
 }
 
 impl<'a> Theft<'a> {
@@ -170,10 +185,12 @@ impl<'a> Theft<'a> {
         let file = match self {
             Self::Kit => StolenFile::Kit,
             Self::Node(_) | Self::Witness(_) => StolenFile::Node,
+            Self::OperatorDirectory => StolenFile::OperatorDirectory,
         };
         let exposed = file.exposes().filter(|it| match self {
             // Without a record, this follows a replacement, which has retired the authority.
             Self::Kit => record || it.kind != SecretKind::Authority,
+            Self::OperatorDirectory => true,
             // Credentials are shared, and the Region may once have been the identity home.
             Self::Node(own) if own != region => {
                 matches!(it.kind, Credential | AccessKey | SecretKind::Sessions)
@@ -208,6 +225,26 @@ impl Exposures {
 
     pub(crate) fn lists_signing_key_of(&self, region: &Region) -> bool {
         self.stolen_signers.contains(region)
+    }
+
+    /// Returns `true` if a stolen node may still be a member of the Region.
+    pub(crate) fn lists_node_of(&self, region: &Region) -> bool {
+        self.regions_with(&[SecretKind::NodeKey]).contains(region)
+            && self.lists_signing_key_of(region)
+    }
+
+    /// Returns `true` if a thief could read what the Region stores now.
+    pub(crate) fn lists_keys_of(&self, region: &Region) -> bool {
+        self.regions_with(&[SecretKind::RootKey, SecretKind::DomainKey])
+            .contains(region)
+    }
+
+    pub(crate) fn regions_with(&self, kinds: &[SecretKind]) -> BTreeSet<&Region> {
+        let found = self
+            .found
+            .iter()
+            .filter(|it| SecretEntry::is_among(it.0, kinds));
+        found.flat_map(|it| it.1).collect()
     }
 
     /// Keeps a theft open whose record would end with the Region that is about to be removed.

@@ -15,6 +15,7 @@ use kms_os::{
 };
 use kms_pki::authority::{Authority, Issued, hosts::HostAuthority};
 use kms_procedures::{
+    delivery::saved::SavedSecrets,
     files::{self, copy},
     kit::trust,
     rekey::signing_key_names,
@@ -45,6 +46,8 @@ pub struct NewNode<'a> {
     pub authority: &'a Authority,
     /// Issues its API certificate.
     pub api_authority: Option<&'a HostAuthority>,
+    /// The operator's copy of the delivered keys, if the kit is at hand.
+    pub saved: Option<&'a SavedSecrets>,
     /// The new directory.
     pub output: &'a Path,
 }
@@ -65,7 +68,9 @@ pub async fn prepare(access: &Access, args: &NewNode<'_>) -> Result<PreparedNode
     let mut leader = access.leader(Some(&like.region)).await?;
     let view = DeploymentView::of(&mut leader).await?;
     let status = leader.status(messages::StatusRequest::default()).await?;
-    check_is_current(args.like_path, like, &view, &status)?;
+    if like.incarnation != view.incarnation {
+        return Err(RecoveryError::OutdatedFile(args.like_path.to_owned()));
+    }
     trust::check_online(authority, &view)?;
     // Only an authority that the Region trusts gets this connection.
     let issued = authority.issue_operator(now())?;
@@ -91,7 +96,7 @@ pub async fn prepare(access: &Access, args: &NewNode<'_>) -> Result<PreparedNode
     );
     for messages::Member {
         node, cluster, api, ..
-    } in status.members
+    } in status.members.clone()
     {
         match (node == own.id, cluster == own.cluster) {
             (false, false) => members.push(Member {
@@ -110,33 +115,45 @@ pub async fn prepare(access: &Access, args: &NewNode<'_>) -> Result<PreparedNode
         authority
             .issue_issuer(&like.region, now())?
             .write(dir, "issuer")?;
+        write_keys(dir, args, &status)?;
         note = write_api_certificate(dir, args, &view)?;
         write_config(dir, args, &view, &members)
     })?;
     Ok(PreparedNode { next, note })
 }
 
-/// An operator's copy of a node directory may predate a restore or a change of keys.
-fn check_is_current(
-    path: &Path,
-    like: &NodeConfig,
-    view: &DeploymentView,
+/// Writes the saved keys, or else those of the model, which may predate a change of keys.
+fn write_keys(
+    dir: &Path,
+    args: &NewNode<'_>,
     status: &messages::NodeStatus,
 ) -> Result<(), RecoveryError> {
+    let like = args.like;
+    let saved = args
+        .saved
+        .map(|it| it.of_region(&like.region))
+        .transpose()?;
+    let written = saved.unwrap_or_default().write_files(dir, Some(status))?;
     let outdated = |path: &Path| Err(RecoveryError::OutdatedFile(path.to_owned()));
-    if like.incarnation != view.incarnation {
-        return outdated(path);
+    if !written.contains(&"signing.key") {
+        if !signing_key_names(&like.signing_key)?.contains(&status.known_signing_key) {
+            return outdated(&like.signing_key);
+        }
+        copy(&like.signing_key, &dir.join("signing.key"))?;
     }
-    if !signing_key_names(&like.signing_key)?.contains(&status.known_signing_key) {
-        return outdated(&like.signing_key);
-    }
-    for file in like.root_key.iter().map(|it| FileProvider::new(&it.file)) {
+    if let Some(root_key) = like
+        .root_key
+        .as_ref()
+        .filter(|_| !written.contains(&"root.key"))
+    {
+        let file = FileProvider::new(&root_key.file);
         let opens = |key: &std::sync::Arc<kms_crypto::RootKey>| {
             status.root_keys.contains(&key.recipient().to_string())
         };
         if !file.is_sealed()? && !file.root_keys()?.iter().any(opens) {
             return outdated(file.path());
         }
+        copy(file.path(), &dir.join("root.key"))?;
     }
     Ok(())
 }
@@ -238,10 +255,18 @@ fn write_config(
             section.insert(name.into(), file.into());
         }
     }
-    copy(&like.signing_key, &dir.join("signing.key"))?;
-    like.root_key
-        .iter()
-        .try_for_each(|it| copy(&it.file, &dir.join("root.key")))?;
+    let lists = table
+        .iter_mut()
+        .filter_map(|(_, value)| value.as_array_mut());
+    for entry in lists.flatten().filter_map(Value::as_table_mut) {
+        let id = entry.get("access_key_id").and_then(Value::as_str);
+        if id
+            .zip(args.saved)
+            .is_some_and(|(id, saved)| saved.has_secret(id))
+        {
+            entry.remove("secret_access_key");
+        }
+    }
     write_private(
         &dir.join(CONFIG),
         toml::to_string(&table).map_err(failed())?.as_bytes(),

@@ -95,10 +95,7 @@ impl FromStr for Restriction {
 impl Restrictions {
     /// Reads the node's files. One that cannot be read leaves a restriction to be supplied.
     pub(crate) fn of(config: &NodeConfig) -> Self {
-        let root_key = config
-            .root_key
-            .as_ref()
-            .map(|it| FileProvider::new(&it.file));
+        let root_key = config.current_root_key().map(FileProvider::new);
         let tls = config.api_tls.as_ref();
         let client_ca = tls.and_then(|tls| read_certificates(tls.client_ca.as_ref()?).ok());
         let own = config.members.iter().find(|it| it.id == config.node);

@@ -4,6 +4,7 @@ use kms_node::{
     NodeConfig,
     backup::Location,
     config::{HsmClusterConfig, RootTokenConfig, XksEndpointConfig},
+    keys::delivered::Delivered,
 };
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
@@ -22,7 +23,8 @@ pub fn resolve<'a>(file: &Path, paths: impl Iterator<Item = &'a mut PathBuf>) {
 
 /// Reads a node's configuration, and resolves all its paths except that of the data directory.
 pub fn read_node(path: &Path) -> Result<NodeConfig, String> {
-    let mut config = read(path)?;
+    let mut config: NodeConfig = read(path)?;
+    config.delivered = Delivered::beside(path, &config.region, config.node);
     resolve(path, paths(&mut config));
     Ok(config)
 }

@@ -71,6 +71,19 @@ impl ConfiguredSecret<'_> {
         }
     }
 
+    /// Returns the change that makes this the secret of its id, and retires the present one. Only
+    /// an unlocked node of the identity home can make it.
+    pub fn replacement(&self, view: &State, env: &mut Env<'_>) -> Option<Command> {
+        let stored = access_key_signer(view, env, self.id);
+        let new = sealed(view, env, self.id, self.secret).ok()?;
+        let mut change = Change::new();
+        change.put(view, IdentityRecord::AccessKeySecret(Box::new(new)));
+        let old = stored_fingerprint(view, self.id, stored.as_ref());
+        let now = view.calendar_time();
+        change.put(view, view.identity().replacing(self.id, old, now));
+        Some(change.into_command())
+    }
+
     fn signing_secret(&self) -> SigningSecret {
         SigningSecret::whole(self.secret.to_owned().into())
     }
@@ -116,15 +129,8 @@ pub fn sync_configured_secrets(
         if secret.standing(view, node, stored.as_ref()) != SecretStanding::Edited {
             continue;
         }
-        let Ok(new) = sealed(view, env, secret.id, secret.secret) else {
-            return FileSync::Wait;
-        };
-        let mut change = Change::new();
-        change.put(view, IdentityRecord::AccessKeySecret(Box::new(new)));
-        let old = stored_fingerprint(view, secret.id, stored.as_ref());
-        let now = view.calendar_time();
-        change.put(view, view.identity().replacing(secret.id, old, now));
-        return FileSync::Propose(Box::new(change.into_command()));
+        let command = secret.replacement(view, env);
+        return command.map_or(FileSync::Wait, |it| FileSync::Propose(Box::new(it)));
     }
     FileSync::Propose(Box::new(Command::RecordNodeSecrets { node, digests }))
 }

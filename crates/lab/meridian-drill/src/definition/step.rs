@@ -99,6 +99,8 @@ pub enum Step {
     AdvanceClock(Word<Span>),
     /// Replace a node whose disk is lost by a new one with a new number.
     ReplaceNode(Aim),
+    /// Lose a node to a thief, lock that out as `meridian theft` does, and add a new node.
+    StealNode(Aim),
     /// Stop a Region, copy its disks aside, start it.
     Snapshot(Place),
     /// Kill a Region, put the copy in the place of its disks, start it.
@@ -380,6 +382,7 @@ impl Step {
             | Self::DiskSlow(DiskSlow { of: aim, .. })
             | Self::Skew(SkewClock { of: aim, .. })
             | Self::Probe(Probe { at: aim, .. })
+            | Self::StealNode(aim)
             | Self::ReplaceNode(aim) => vec![&aim.place],
             Self::TransferLeader(place) | Self::Snapshot(place) | Self::Restore(place) => {
                 vec![place]
@@ -430,6 +433,7 @@ impl Step {
         matches!(
             self,
             Self::ReplaceNode(_)
+                | Self::StealNode(_)
                 | Self::Snapshot(_)
                 | Self::Restore(_)
                 | Self::Rebuild(_)
@@ -498,10 +502,12 @@ impl Step {
             Self::RotateUnderFaults(RotateUnderFaults { rotations: 0, .. }) => {
                 Err("`rotations` is 0".into())
             }
-            Self::ReplaceNode(aim) if aim.nodes == Selector::All => Err(format!(
-                "`replace-node` replaces one node: write `{0}/2` or `{0}/leader`",
-                aim.place
-            )),
+            Self::ReplaceNode(aim) | Self::StealNode(aim) if aim.nodes == Selector::All => {
+                Err(format!(
+                    "this step replaces one node: write `{0}/2` or `{0}/leader`",
+                    aim.place
+                ))
+            }
             Self::Promote(promote) => promote.check(),
             Self::UpdatePrimary(UpdatePrimary { from, to, .. }) if from == to => {
                 Err(format!("`{from}` cannot take over from itself"))

@@ -37,19 +37,22 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(100);
 
 impl Context<'_> {
-    pub(super) async fn replace_node(&mut self, aim: &Aim) -> Result<(), Error> {
+    pub(super) async fn replace_node(&mut self, aim: &Aim, is_stolen: bool) -> Result<(), Error> {
         let nodes = self.nodes(aim).await?;
         let [old] = nodes.as_slice() else {
             return Err(StepError::OneNodeOnly.into());
         };
         self.lose_disk(old).await?;
+        if is_stolen {
+            self.lock_out(old).await?;
+        }
         let (new, plan) = self.equip(old)?;
         let mut region = self.plan_of(&old.region)?;
         region.nodes.push(plan.clone());
         self.set_region(&region).await?;
         self.observer
             .event(format!("{new} starts with an empty disk, replacing {old}"));
-        self.change_members(old, &plan).await?;
+        self.change_members(old, &plan, is_stolen).await?;
         region.nodes.retain(|node| node.id != old.id);
         self.serves_in_place_of(old, &new, &plan).await?;
         // Last: until here the old node's address was looked up in the plan.
@@ -105,7 +108,12 @@ impl Context<'_> {
     }
 
     /// As docs/operate/nodes.md says: add, promote, then remove the dead one.
-    async fn change_members(&self, old: &NodeKey, plan: &NodePlan) -> Result<(), Error> {
+    async fn change_members(
+        &self,
+        old: &NodeKey,
+        plan: &NodePlan,
+        is_removed: bool,
+    ) -> Result<(), Error> {
         let access = self.environment.access()?;
         let members = || Membership::new(&access, Some(&old.region));
         let note = |result: Result<ChangeReport, ProcedureError>| {
@@ -121,7 +129,10 @@ impl Context<'_> {
         };
         // The new one first: with the dead one removed before, one more loss would stop the Region.
         note(members().add(plan.add_request(), true).await)?;
-        note(members().remove(old.id, &ConfirmArgs::typed("")).await)
+        match is_removed {
+            true => Ok(()),
+            false => note(members().remove(old.id, &ConfirmArgs::typed("")).await),
+        }
     }
 
     pub(super) async fn region_leader(&self, region: &Region) -> Result<AdminClient, Error> {

@@ -3,6 +3,7 @@
 use clap::Args;
 use kms_os::say;
 use kms_pki::authority::{Authority, hosts::HostAuthority};
+use kms_procedures::{delivery::saved::SavedSecrets, kit::Kit};
 use kms_recovery::{
     directories::{self, parse_host},
     new_node::{self, NewNode, PreparedNode},
@@ -51,7 +52,17 @@ pub struct PrepareArgs {
 pub(super) async fn run(args: &PrepareArgs) -> Result<(), Failure> {
     let path = directories::config_in(&args.like);
     let like = server::read_config(&path, &Default::default()).map_err(Failure::Server)?;
-    let (authority, api_authority) = authorities(args)?;
+    let like = like.with_delivered_files();
+    let access = args.access.open()?;
+    let kit = args
+        .kit
+        .as_ref()
+        .map(|it| args.opener.open(it))
+        .transpose()?;
+    let saved = kit
+        .as_ref()
+        .and_then(|kit| SavedSecrets::of(&access, kit).ok());
+    let (authority, api_authority) = authorities(args, kit)?;
     let node = NewNode {
         node: args.node,
         host: &args.host,
@@ -59,9 +70,10 @@ pub(super) async fn run(args: &PrepareArgs) -> Result<(), Failure> {
         like: &like,
         authority: &authority,
         api_authority: api_authority.as_ref(),
+        saved: saved.as_ref(),
         output: &args.output,
     };
-    let PreparedNode { next, note } = new_node::prepare(&args.access.open()?, &node).await?;
+    let PreparedNode { next, note } = new_node::prepare(&access, &node).await?;
     let answer = json!({ "output": args.output, "next": next, "note": note });
     say::answer(args.json, &answer, || {
         say!(
@@ -74,9 +86,11 @@ pub(super) async fn run(args: &PrepareArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn authorities(args: &PrepareArgs) -> Result<(Authority, Option<HostAuthority>), Failure> {
-    if let Some(kit) = &args.kit {
-        let kit = args.opener.open(kit)?;
+fn authorities(
+    args: &PrepareArgs,
+    kit: Option<Kit>,
+) -> Result<(Authority, Option<HostAuthority>), Failure> {
+    if let Some(kit) = kit {
         return Ok((kit.authority, Some(kit.api_authority)));
     }
     let dir = args.ca_dir.clone().unwrap_or_default();

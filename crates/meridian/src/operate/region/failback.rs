@@ -100,7 +100,7 @@ fn print(report: &FailbackReport, to: &Region) {
     );
     match &report.identity_home {
         Some(home) => say!("The identity home is {home}: send IAM changes there."),
-        None => say!("The identity home is not known to have moved: keep your IAM endpoint."),
+        None => say!("The identity home is not known to have moved: `meridian status` shows it."),
     }
     if !report.access_keys.is_empty() {
         say!("{}", report.access_keys);

@@ -15,15 +15,15 @@ use std::path::PathBuf;
 
 use crate::{
     failure::Failure,
+    kit::file::DeliveryArgs,
     opener::OpenerArgs,
     operate::{notify, secrets, target::Target},
 };
 
 pub(super) const EXAMPLES: &str = "Examples:
+  meridian region rekey us-east-1 --kit recovery.kit
   meridian region rekey us-east-1                          a Region of a local cluster
-  meridian node remove 2 --in us-east-1 ...                in a deployment, remove the stolen node first
-  meridian region rekey us-east-1 --stolen --files DIR     makes keys in your copies, and says where to put them
-  meridian region rekey us-east-1 --stolen --files DIR     again, once the files are on the nodes
+  meridian region rekey us-east-1 --files DIR              makes keys in your copies; copy them to the nodes, and repeat it
   meridian region rekey us-east-1 --list ...               the keys whose material is still to be rotated";
 
 /// Keys that are printed for a person; JSON has all.
@@ -36,13 +36,16 @@ pub struct RekeyArgs {
     region: Region,
     /// A directory with your copies of the Region's `root.key` and `signing.key` [default: those of
     /// a local cluster].
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", conflicts_with = "kit")]
     files: Option<PathBuf>,
+    #[command(flatten)]
+    kit: DeliveryArgs,
     /// Only list the keys whose material is still to be rotated.
     #[arg(long)]
     list: bool,
-    /// Report a theft: an alarm stays until each exposed secret is replaced or acknowledged.
-    #[arg(long, conflicts_with = "list")]
+    /// Report a theft: an alarm stays until each exposed secret is replaced or acknowledged. Remove
+    /// the node first. With the kit, use `meridian theft`.
+    #[arg(long, conflicts_with_all = ["list", "kit"])]
     stolen: bool,
     #[command(flatten)]
     opener: OpenerArgs,
@@ -87,7 +90,11 @@ async fn replace_keys(args: &RekeyArgs, access: &Access) -> Result<RekeyReport, 
         confirm: &args.confirm,
         notify,
     };
+    let kit = args.kit.open()?;
     let prepared = rekey.prepare().await?;
+    if let Some(kit) = kit {
+        return Ok(rekey.deliver(prepared, &kit).await?);
+    }
     let (root_key, signing_key) =
         match (&args.files, &access.local().map(DataDir::new).transpose()?) {
             (Some(dir), _) => (dir.join("root.key"), dir.join("signing.key")),

@@ -2,7 +2,10 @@
 
 use kms_admin::OperatorError;
 use kms_os::{say, say_err, verdict::Checks};
-use kms_procedures::root_key::rotate::{self, RotationOutcome, RotationReport};
+use kms_procedures::{
+    delivery::keys::KeyChange,
+    root_key::rotate::{self, RotationOutcome, RotationReport},
+};
 use kms_rootkey::FileProvider;
 use meridian_local::layout::DataDir;
 use serde_json::json;
@@ -11,10 +14,14 @@ use std::path::Path;
 use super::RotateArgs;
 use crate::{
     failure::Failure,
-    operate::{print_summary, target::Target},
+    operate::{print_steps, print_summary, target::Target},
 };
 
 pub(super) async fn run(args: &RotateArgs) -> Result<(), Failure> {
+    if let Some(kit) = args.kit.open()? {
+        let report = super::deliver(&args.region, &kit, KeyChange::RootKey).await?;
+        return print_steps(&report, args.region.json);
+    }
     let access = args.region.access.open();
     let region = args.region.region.as_ref();
     if let Some(path) = &args.file {

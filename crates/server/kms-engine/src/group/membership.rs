@@ -442,6 +442,12 @@ impl Group {
                 Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
                     return Err(self.not_leader());
                 }
+                Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                    ChangeMembershipError::InProgress(_),
+                )))) => {
+                    let why = "another change of the members is under way: repeat the command";
+                    return Err(refused(why));
+                }
                 Ok(Err(error)) => return Err(refused(error)),
                 Err(_) => return Err(ChangeError::TimedOut(CHANGE_TIMEOUT)),
             }

@@ -6,7 +6,11 @@ use kms_failover::risk::secrets::StolenFile;
 use kms_region::{Order, OrderError, deployment_orders};
 use kms_state::{Command, DeploymentFact, SignedOrder, State, encode};
 use serde_json::json;
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    path::Path,
+    time::Duration,
+};
 
 use super::{Admin, Reply, audited::Answer};
 use crate::{backup, config::TlsFiles, region::directory_watch::addresses};
@@ -119,6 +123,7 @@ impl Admin {
         let recipients = self.backups.iter();
         let recipients = recipients.flat_map(|plan| backup::recipients(&plan.recipients, state));
         let recovery_key = state.identity().recovery_key();
+        let api_certificate = self.certificates.api_file();
         Ok(pb::DeploymentReply {
             deployment: self.config.deployment.to_string(),
             region: own.to_string(),
@@ -134,7 +139,13 @@ impl Admin {
                 .map(encode)
                 .unwrap_or_default(),
             certificate: self.certificates.presented(),
-            tls_files: tls_files(&self.config.tls).collect(),
+            tls_files: tls_files(&self.config.tls, &self.certificates.files()),
+            credentials: self.access_keys.configured.ids().cloned().collect(),
+            delivery_challenge: self.challenge.get().into(),
+            delivery_obstacle: self.check_takes_deliveries(state).err().unwrap_or_default(),
+            api_certificate: api_certificate
+                .map(|it| first_certificate(&it))
+                .unwrap_or_default(),
             backup_recipients: recipients.map(|key| key.id().to_string()).collect(),
             recovery_key: recovery_key
                 .map(|key| key.id().to_string())
@@ -144,21 +155,38 @@ impl Admin {
 }
 
 /// Lets `kit replace` name the files that it replaces, and see which have arrived.
-fn tls_files(tls: &TlsFiles) -> impl Iterator<Item = (String, pb::ConfiguredFile)> {
+fn tls_files(configured: &TlsFiles, current: &TlsFiles) -> HashMap<String, pb::ConfiguredFile> {
     let settings = [
-        ("ca", Some(&tls.ca)),
-        ("cert", Some(&tls.cert)),
-        ("issuer", tls.issuer.as_ref()),
+        ("ca", Some((&configured.ca, &current.ca))),
+        ("cert", Some((&configured.cert, &current.cert))),
+        (
+            "issuer",
+            configured.issuer.as_ref().zip(current.issuer.as_ref()),
+        ),
     ];
-    settings.into_iter().filter_map(|(setting, path)| {
-        let path = std::path::absolute(path?).ok()?;
-        let digest = kms_os::file::read(&path).map(|it| kms_crypto::sha256(&[&it]).to_vec());
+    let files = settings.into_iter().filter_map(|(setting, paths)| {
+        let (configured, current) = paths?;
+        let digest = kms_os::file::read(current).map(|it| kms_crypto::sha256(&[&it]).to_vec());
         let file = pb::ConfiguredFile {
-            path: path.display().to_string(),
+            path: std::path::absolute(configured).ok()?.display().to_string(),
             sha256: digest.unwrap_or_default(),
         };
         Some((setting.to_owned(), file))
-    })
+    });
+    files.collect()
+}
+
+/// Returns only the first certificate, because the file may also hold its private key.
+fn first_certificate(path: &Path) -> String {
+    const END: &str = "-----END CERTIFICATE-----";
+    let text = kms_os::file::read_text_file(path).unwrap_or_default();
+    let first = text
+        .find("-----BEGIN CERTIFICATE-----")
+        .and_then(|at| text.get(at..));
+    let first = first.and_then(|it| it.split_once(END));
+    first
+        .map(|(pem, _)| format!("{pem}{END}\n"))
+        .unwrap_or_default()
 }
 
 pub(super) fn refused(error: OrderError) -> AdminError {

@@ -73,10 +73,11 @@ impl Admin {
         if enrolled.len() == 1 {
             return done(format!("`{}` uses root key {keep}", self.config.region));
         }
-        let members = self.group.status().members.into_iter();
-        let without = members.filter(|member| state.root_key_of(member.node) != Some(keep));
+        let members = self.group.status().members;
+        let has_key = |node| state.root_key_of(node) == Some(keep);
+        let without = members.iter().filter(|member| !has_key(member.node));
         let without: Vec<String> = without.map(|member| member.node.to_string()).collect();
-        if !without.is_empty() {
+        if !kms_admin::delivery::are_enough(&members, request.accepts_majority, has_key) {
             return Err(AdminError::Unavailable(format!(
                 "root key {keep} is not yet reported as the newest key in the files of these \
                  nodes: {}",

@@ -143,7 +143,7 @@ impl Admin {
         })
     }
 
-    fn check_offline_order(
+    pub(super) fn check_offline_order(
         &self,
         state: &State,
         order: Option<pb::Order>,

@@ -121,6 +121,8 @@ impl Admin {
             ),
             root_key_tokens: self.root_tokens.holding(),
             is_locked: !self.access_keys.keyring.opens(&state),
+            is_root_key_sealed: self.key_files.seal.is_sealed(),
+            needs_unlock: self.key_files.seal.is_locked(),
             own_root_key: domain_keys::own_root_key(&self.access_keys.keyring),
             signing_keys: domain_keys::signing_keys(&self.access_keys.keyring),
             known_signing_key: state

@@ -4,13 +4,14 @@
 //! A node whose certificate has ended runs on, and nobody takes its calls: that it says so is all
 //! that an operator sees of the reason.
 
-use kms_admin::OperatorOrders;
+use kms_admin::{OperatorOrders, delivery::NodeCertificates};
 use kms_engine::{clock::Clock, rounds::next_round};
+use kms_os::file::replace_private;
 use kms_pki::{
     CertificateTrust, TlsError, TlsIdentity,
     api_tls::{ApiTls, Reloaded},
     authority::{Issued, PkiError, issuer::RegionIssuer},
-    end_of_certificate,
+    end_of_certificate, key_from_pem,
 };
 use kms_raft::blocking;
 use kms_state::{State, TrustRoot};
@@ -18,13 +19,15 @@ use kms_transport::{CurrentTls, Renewed};
 use kms_types::{Region, Timestamp};
 use parking_lot::Mutex;
 use std::{
+    error::Error,
     fmt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 
+use super::delivered::{API_CERTIFICATE, AUTHORITIES, CERTIFICATE, Delivered, ISSUER};
 use crate::{
     config::{NodeConfig, TlsFiles},
     host::file_changes::{FileChanges, UnusableFiles, before_restart},
@@ -93,7 +96,10 @@ pub(crate) struct Certificates {
     operators: Arc<OperatorOrders>,
     /// Locked while `tls` is replaced.
     trust_root: Mutex<Option<TrustRoot>>,
-    files: TlsFiles,
+    configured: TlsFiles,
+    delivered: Delivered,
+    /// Wakes the API port when its certificate was delivered.
+    api_delivery: Notify,
     data_dir: PathBuf,
     api: Option<PathBuf>,
     clock: Arc<dyn Clock>,
@@ -115,7 +121,9 @@ impl Certificates {
             tls,
             operators,
             trust_root: Mutex::default(),
-            files: config.tls.clone(),
+            configured: config.tls.clone(),
+            delivered: config.delivered.clone(),
+            api_delivery: Notify::new(),
             data_dir: config.data_dir.clone(),
             api: config.api_tls.as_ref().map(|files| files.cert.clone()),
             clock,
@@ -127,10 +135,65 @@ impl Certificates {
         certificates
     }
 
+    /// Returns the files that lead.
+    pub(crate) fn files(&self) -> TlsFiles {
+        self.delivered.tls_files(&self.configured)
+    }
+
+    pub(crate) fn api_file(&self) -> Option<PathBuf> {
+        Some(self.delivered.current(API_CERTIFICATE, self.api.as_ref()?))
+    }
+
+    /// Stores delivered authorities, unless they would cut this node off.
+    pub(crate) fn store_authorities(&self, pem: &str) -> Result<(), Box<dyn Error + Send + Sync>> {
+        if !is_trusted(&self.presented(), pem) {
+            return Err(RenewalError::Untrusted.into());
+        }
+        self.delivered
+            .store(AUTHORITIES, &self.configured.ca, pem.as_bytes())?;
+        self.renew()?;
+        Ok(())
+    }
+
+    /// Stores delivered certificates, unless they do not fit the node's keys, and uses them.
+    pub(crate) fn store(&self, new: &NodeCertificates) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let own = self.tls.now();
+        let (trusted, _, key) = own.to_pem();
+        TlsIdentity::from_pem(trusted, &new.node, key)?.check_renews(&own)?;
+        if !is_trusted(&new.node, trusted) {
+            return Err(RenewalError::Untrusted.into());
+        }
+        let TlsFiles { cert, issuer, .. } = &self.configured;
+        if let Some(configured) = issuer {
+            let (certificate, key) = &new.issuer;
+            self.delivered.create()?;
+            replace_private(
+                &self.delivered.path(ISSUER).with_extension("key"),
+                key.as_bytes(),
+            )?;
+            self.delivered
+                .store(ISSUER, configured, certificate.as_bytes())?;
+        }
+        if let (Some(configured), Some(certificate)) = (&self.api, &new.api) {
+            let present = kms_os::file::read(&self.api_file().unwrap_or_default())?;
+            if key_from_pem(certificate.as_bytes()) != key_from_pem(&present) {
+                return Err("the API certificate is for another key".into());
+            }
+            self.delivered
+                .store(API_CERTIFICATE, configured, certificate.as_bytes())?;
+            self.api_delivery.notify_one();
+        }
+        // Last, because the operator takes it as the sign that the others have arrived.
+        self.delivered
+            .store(CERTIFICATE, cert, new.node.as_bytes())?;
+        self.renew()?;
+        Ok(())
+    }
+
     /// Runs until it is dropped.
     pub(crate) async fn follow(self: Arc<Self>) {
         let mut told: Option<Instant> = None;
-        let TlsFiles { ca, cert, key, .. } = &self.files;
+        let TlsFiles { ca, cert, key, .. } = &self.configured;
         let mut files = FileChanges::of([ca, cert, key].into_iter().chain(&self.api).cloned());
         loop {
             if told.is_none_or(|at| at.elapsed() >= TELL_EVERY) {
@@ -147,7 +210,7 @@ impl Certificates {
             let error = match blocking(move || looking.renew()).await {
                 Ok(Ok(Renewed::Changed)) => {
                     tracing::info!(
-                        cert = %self.files.cert.display(),
+                        cert = %self.files().cert.display(),
                         "loaded a new node certificate"
                     );
                     told = None;
@@ -170,22 +233,29 @@ impl Certificates {
         }
     }
 
-    /// Gives a port that clients call what its files hold, until it is dropped.
-    pub(crate) async fn follow_port(self: Arc<Self>, tls: Arc<ApiTls>) {
+    /// Gives a port that clients call what its files hold, until it is dropped. Only the API port
+    /// gets delivered certificates.
+    pub(crate) async fn follow_port(self: Arc<Self>, tls: Arc<ApiTls>, is_api: bool) {
         let named = tls.files();
-        let paths = [&named.cert, &named.key]
-            .into_iter()
-            .chain(&named.client_ca);
+        let configured = self.api.as_ref().filter(|_| is_api).unwrap_or(&named.cert);
+        let paths = [configured, &named.key].into_iter().chain(&named.client_ca);
         let mut files = FileChanges::of(paths.cloned());
-        let cert = named.cert.display();
         let unusable = Arc::new(UnusableFiles::default());
         self.unusable_of_ports.lock().push(unusable.clone());
         loop {
-            next_round(LOOK_EVERY).await;
-            if !(files.look() || unusable.are_unusable()) {
+            let is_delivered = tokio::select! {
+                () = self.api_delivery.notified(), if is_api => true,
+                _ = next_round(LOOK_EVERY) => false,
+            };
+            if !(is_delivered || files.look() || unusable.are_unusable()) {
                 continue;
             }
-            let reloaded = tls.reload().await;
+            let path = self
+                .api_file()
+                .filter(|_| is_api)
+                .unwrap_or_else(|| configured.clone());
+            let cert = path.display();
+            let reloaded = tls.reload_with(path.clone()).await;
             if let Ok(Reloaded::Changed) = reloaded {
                 tracing::info!(%cert, "loaded a new API certificate");
             }
@@ -206,7 +276,7 @@ impl Certificates {
         let soon = self.clock.now().plus_days(ANNOUNCED_DAYS);
         let is_due = |end: &CertificateEnd| end.purpose == Purpose::Node && end.at <= soon;
         ends.len() < 2 + self.api.iter().len()
-            || self.files.issuer.is_some() && ends.iter().any(is_due)
+            || self.configured.issuer.is_some() && ends.iter().any(is_due)
     }
 
     fn renew(&self) -> Result<Renewed, RenewalError> {
@@ -224,7 +294,7 @@ impl Certificates {
         let now = self.clock.now();
         end_of_certificate(self.presented().as_bytes())
             .filter(|end| *end <= now.plus_days(ANNOUNCED_DAYS))?;
-        let issuer = RegionIssuer::load(&self.region, self.files.issuer.as_ref()?).ok()?;
+        let issuer = RegionIssuer::load(&self.region, self.files().issuer.as_ref()?).ok()?;
         let root = self.trust_root.lock();
         let own = self.tls.now();
         let (authorities, certificate, key) = own.to_pem();
@@ -242,8 +312,13 @@ impl Certificates {
     }
 
     fn reload(&self) -> Result<Renewed, RenewalError> {
-        let renewed = renew_own(&self.region, &self.files, &self.data_dir, self.clock.now());
-        let loaded = load_identity(&self.files, &self.data_dir)?;
+        let renewed = renew_own(
+            &self.region,
+            &self.files(),
+            &self.data_dir,
+            self.clock.now(),
+        );
+        let loaded = load_identity(&self.files(), &self.data_dir)?;
         let root = self.trust_root.lock();
         let (configured, certificate, _) = loaded.to_pem();
         let authorities =
@@ -267,7 +342,7 @@ impl Certificates {
             if let Err(error) = self.install(&self.tls.now(), root.as_ref()) {
                 self.unusable.note(Some(format!(
                     "cannot use the node certificate `{}`: {error}",
-                    self.files.cert.display()
+                    self.files().cert.display()
                 )));
             }
         }
@@ -300,7 +375,7 @@ impl Certificates {
         };
         // After a restart the working certificate is gone, but the Region's issuer can make one.
         if !is_trusted(&working.certificate_pem, &authorities)
-            && let Some(path) = &self.files.issuer
+            && let Some(path) = &self.files().issuer
             && let Ok(issuer) = RegionIssuer::load(&self.region, path)
             && let Ok(reissued) = issuer.reissue(&working, self.clock.now())
             && is_trusted(&reissued.certificate_pem, &authorities)
@@ -319,14 +394,14 @@ impl Certificates {
                 file: file.to_owned(),
             })
         };
-        let api = self.api.iter().map(|file| end(Purpose::Api, file));
+        let api = self.api_file().map(|file| end(Purpose::Api, &file));
         let own = [
             end_of_certificate(self.presented().as_bytes()).map(|at| CertificateEnd {
                 purpose: Purpose::Node,
                 at,
-                file: current_certificate(&self.files, &self.data_dir),
+                file: current_certificate(&self.files(), &self.data_dir),
             }),
-            end(Purpose::Authority, &self.files.ca),
+            end(Purpose::Authority, &self.files().ca),
         ];
         let ends = own.into_iter().chain(api).flatten().collect();
         *self.ends.lock() = ends;
@@ -560,7 +635,9 @@ mod tests {
             tls: working.into(),
             operators: Arc::new(OperatorOrders::from_pem(ca.as_bytes()).unwrap()),
             trust_root: Mutex::default(),
-            files: TlsFiles {
+            delivered: Delivered::default(),
+            api_delivery: Notify::new(),
+            configured: TlsFiles {
                 ca: dir.join("ca.pem"),
                 cert: dir.join("node.pem"),
                 key: dir.join("node.key"),
@@ -574,7 +651,7 @@ mod tests {
             unusable_of_ports: Mutex::default(),
         };
         for (issuer, alarms) in [(None, 1), (Some(dir.join("issuer.pem")), 0)] {
-            certificates.files.issuer = issuer;
+            certificates.configured.issuer = issuer;
             assert!(matches!(certificates.renew(), Err(RenewalError::Untrusted)));
             assert_eq!(certificates.ending_soon().len(), alarms);
             assert!(is_trusted(&certificates.presented(), ca));

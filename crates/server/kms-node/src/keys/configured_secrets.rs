@@ -49,7 +49,7 @@ impl AccessKeys {
         })
     }
 
-    pub(super) fn standing(&self, state: &State, secret: &ConfiguredSecret<'_>) -> SecretStanding {
+    pub(crate) fn standing(&self, state: &State, secret: &ConfiguredSecret<'_>) -> SecretStanding {
         // A local cluster writes its nodes' files itself.
         if self.settings.is_local {
             return SecretStanding::Seed;
@@ -66,10 +66,16 @@ impl AccessKeys {
 
     pub(super) fn file_alarms(&self, state: &State) -> BTreeSet<String> {
         let node = self.group.node();
+        // The kit has replaced it, and nobody expects it to work.
+        let is_replaced = |it: &ConfiguredSecret<'_>| {
+            self.delivered
+                .is_replaced(&marker_name(it.id), it.secret.as_bytes())
+        };
         let alarm = |secret: &ConfiguredSecret<'_>| {
             let id = secret.id;
             Some(match self.standing(state, secret) {
                 SecretStanding::Revived => revived_alarm(id),
+                SecretStanding::Retired if is_replaced(secret) => return None,
                 SecretStanding::Retired => format!(
                     "the identity home has another secret for access key {id}. The one in the \
                      configuration of node {node} is retired and refused: remove it, and restart \
@@ -97,6 +103,14 @@ impl AccessKeys {
         alarms.extend(self.configured.secrets().iter().filter_map(alarm));
         alarms
     }
+}
+
+/// An id may have any characters.
+pub(crate) fn marker_name(id: &str) -> String {
+    format!(
+        "secret-{}",
+        hex::encode(kms_crypto::sha256(&[id.as_bytes()]))
+    )
 }
 
 fn revived_alarm(id: &str) -> String {

@@ -181,14 +181,14 @@ impl AccessKeys {
         }
     }
 
-    /// Covers the home's secret, and any that this node is configured with.
+    /// Covers the home's secret, and any in this node's configuration that it accepts.
     fn fingerprints(&self, state: &State, id: &str, day: u32) -> Vec<[u8; 32]> {
         let region = state.region().map_or("", |it| it.as_str());
         let own = self
             .configured
             .secrets()
             .into_iter()
-            .filter(|it| it.id == id);
+            .filter(|it| it.id == id && self.standing(state, it).is_accepted());
         let own = own.map(|it| SigningSecret::whole(it.secret.to_owned().into()));
         let all = own.chain(self.with_env(|env| iam::access_key_signer(state, env, id)));
         all.filter_map(|it| {

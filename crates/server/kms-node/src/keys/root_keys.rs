@@ -1,98 +1,69 @@
 //! The root keys and signing keys in this node's files (docs/adr/0038-the-root-of-trust.md). An
-//! operator puts a new one in front of the earlier ones; the node takes it up without a restart,
-//! and wraps the Region's domain keys for a root key. Files are written by operators alone.
+//! operator or the kit puts a new one in front of the earlier ones; the node takes it up without a
+//! restart, and wraps the Region's domain keys for a root key.
 
+use kms_admin::delivery::KeyBytes;
 use kms_crypto::{RecipientId, RootKey};
 use kms_engine::{entropy::OsEntropy, group::Group, keyring::RegionKeyRing, rounds::next_round};
 use kms_ops::KeyRing;
-use kms_os::file::read_secret_verbatim;
-use kms_rootkey::{FileProvider, Opener, RootKeyError, RootKeyProvider, RootKeys};
+use kms_os::error::explain;
+use kms_rootkey::{FileProvider, Opener, RootKeys, Seal};
 use kms_state::{Command, Outcome, State};
 use kms_types::NodeId;
 use parking_lot::RwLock;
-use std::{path::PathBuf, sync::Arc, time::Duration};
-use zeroize::Zeroizing;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::Mutex;
 
+use super::{root_key_files::RootKeyFiles, seal_status::SealStatus, seed_files::SigningKeyFiles};
 use crate::{
-    config::{NodeConfig, Passphrase},
+    config::NodeConfig,
     host::file_changes::{FileChanges, UnusableFiles, before_restart},
-    keys::seed_files::read_signing_keys,
 };
 
 /// How soon a new key is noticed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+const NEEDS_KEYS: &str = "repeat the command that has replaced it, or replace it with a copy from \
+    another node";
+const SEALED_ALARM: &str =
+    "the root key of this node is sealed, so requests to it fail: run `meridian root-key unlock`";
 
 /// The files, and who has to know what is in them.
 pub(crate) struct KeyFiles {
     pub(crate) group: Group,
     pub(crate) keyring: Arc<RegionKeyRing>,
     /// None on a witness.
-    pub(crate) root_key: Option<RwLock<FileProvider>>,
-    pub(crate) signing_key: PathBuf,
+    pub(crate) root_key: Option<RwLock<RootKeyFiles>>,
+    pub(crate) signing_key: SigningKeyFiles,
+    pub(crate) seal: SealStatus,
     pub(crate) unusable: UnusableFiles,
-}
-
-/// The root key file as it is at the start: open, or waiting for somebody to open it.
-pub fn open_file(config: &NodeConfig) -> Result<Option<FileProvider>, RootKeyError> {
-    let Some(root_key) = &config.root_key else {
-        return Ok(None);
-    };
-    let file = FileProvider::new(&root_key.file);
-    tracing::info!(provider = %file.describe(), "reading the root key");
-    if !file.is_sealed()? {
-        return Ok(Some(file));
-    }
-    let passphrase = match (&root_key.passphrase, &root_key.passphrase_file) {
-        (Some(Passphrase(typed)), _) => typed.clone(),
-        (None, Some(path)) => match read_secret_verbatim(path) {
-            Ok(text) => Zeroizing::new(text.trim_end_matches('\n').to_owned()),
-            Err(error) => {
-                tracing::error!(%error, "cannot read the passphrase of the root key");
-                return Ok(Some(file));
-            }
-        },
-        (None, None) if !root_key.tokens.is_empty() => return Ok(Some(file)),
-        (None, None) => {
-            tracing::warn!("the root key is sealed: run `meridian root-key unlock`");
-            return Ok(Some(file));
-        }
-    };
-    file.opened_by(&Opener::Passphrase(passphrase)).map(Some)
-}
-
-/// The keys of a file; none while it is sealed.
-pub(crate) fn keys_of(file: Option<&FileProvider>) -> Result<Option<RootKeys>, RootKeyError> {
-    match file.map(RootKeyProvider::root_keys) {
-        Some(Err(RootKeyError::Sealed { .. })) | None => Ok(None),
-        Some(keys) => keys.map(Some),
-    }
+    /// Held from a reading of the files until its result is in use, so that none is outdated.
+    pub(crate) turn: Mutex<()>,
 }
 
 impl KeyFiles {
+    fn files(&self) -> Option<RootKeyFiles> {
+        Some(self.root_key.as_ref()?.read().clone())
+    }
+
     pub(crate) fn file(&self) -> Option<FileProvider> {
-        let file = self.root_key.as_ref()?.read();
-        Some(file.clone())
+        Some(self.files()?.leading().clone())
     }
 
     /// Somebody opens the root key file of this node.
     pub(crate) async fn unlock(&self, opener: Opener) -> Result<(), String> {
-        let file = self.file().ok_or("a witness has no root key")?;
+        let _turn = self.turn.lock().await;
+        let files = self.files().ok_or("a witness has no root key")?;
         // A guess of a passphrase is meant to take long.
-        let opening = tokio::task::spawn_blocking(move || {
-            let opened = file.opened_by(&opener)?;
-            let keys = opened.root_keys()?;
-            Ok::<_, RootKeyError>((opened, keys))
-        });
-        let opened = opening.await.map_err(|error| error.to_string())?;
-        let (opened, keys) = opened.map_err(|error| error.to_string())?;
-        if let Some(file) = &self.root_key {
-            *file.write() = opened;
-        }
-        if self.keyring.root_keys().is_none() {
+        let opened = aside(move || files.opened_by(&opener).map_err(|it| it.to_string())).await?;
+        let was_locked = self.keyring.root_keys().is_none();
+        self.replace_files(opened);
+        self.read_root_keys().await?;
+        let state = &self.group.applied().state;
+        let keys = self.keyring.root_keys().filter(|_| !self.seal.is_locked());
+        let keys = keys.ok_or("this opens only the earlier root key file, not the newest one")?;
+        if was_locked {
             tracing::info!("the root key is unlocked");
         }
-        self.keyring.set_root_keys(keys.clone());
-        let state = &self.group.applied().state;
         // A node that is behind may not know its keys yet, but then knows none of them as retired.
         let retired = state
             .retired_root_keys()
@@ -102,19 +73,68 @@ impl KeyFiles {
         if let Some(retired) = retired.filter(|_| !self.keyring.opens(state)) {
             return Err(format!(
                 "root key {retired} was retired, and the file has no key that opens the Region: \
-                 replace it with a copy from another node"
+                 {NEEDS_KEYS}"
             ));
         }
         Ok(())
     }
 
+    /// Stores delivered keys and uses them. Returns the newest root key as a file, if it is sealed.
+    pub(crate) async fn store(
+        &self,
+        state: &State,
+        root: Option<RootKeys>,
+        seal: Option<Seal>,
+        signing: Vec<KeyBytes>,
+    ) -> Result<Option<String>, String> {
+        let _turn = self.turn.lock().await;
+        let mut sealed = None;
+        if let Some(new) = root {
+            let mut files = self.files().ok_or("a witness has no root key")?;
+            if state.is_root_key_retired(new.newest().recipient()) {
+                return Err("the delivered root key is retired".into());
+            }
+            let enrolled = state.root_keys();
+            let stored;
+            (stored, sealed) = aside(move || {
+                let stored = files.store(&new, seal.as_ref(), &enrolled);
+                stored.map_err(|error| explain(&*error))?;
+                let file = files.leading();
+                let text = file.text_with(&new.newest_alone(), &mut OsEntropy);
+                let text = text.ok().filter(|_| file.is_sealed().unwrap_or(false));
+                let text = text.and_then(|text| String::from_utf8(text.to_vec()).ok());
+                Ok((files, text))
+            })
+            .await?;
+            self.replace_files(stored);
+            self.read_root_keys().await?;
+            // Saves the wait for the next round, which also reports a failure.
+            _ = self.enroll().await;
+        }
+        if !signing.is_empty() {
+            let files = self.signing_key.clone();
+            let in_use = state.own_verifying_key();
+            aside(move || {
+                files
+                    .store(signing, in_use)
+                    .map_err(|error| explain(&error))
+            })
+            .await?;
+            self.read_signing_keys().await?;
+        }
+        Ok(sealed)
+    }
+
     /// What an operator has to know of the root key, if anything.
     pub(crate) fn alarm(&self, state: &State, config: &NodeConfig) -> Option<String> {
+        if !self.keyring.opens(state) && self.seal.is_locked() {
+            return Some(SEALED_ALARM.into());
+        }
         let has_backup_recipient = !config.backup_recipients.is_empty()
             || config.backup.is_some()
             || state.trust_root().is_some();
         let of_file = alarm(state, &self.keyring).or_else(|| lacking_alarm(state, &self.keyring));
-        of_file.or_else(|| {
+        of_file.or_else(|| self.seal.alarm(state)).or_else(|| {
             (self.root_key.is_some() && config.local.is_none() && !has_backup_recipient).then(|| {
                 format!(
                     "NO DISASTER RECOVERY FOR `{}`: if its nodes' disks are lost, so are its keys. \
@@ -127,14 +147,21 @@ impl KeyFiles {
 
     /// Runs until it is dropped.
     pub(crate) async fn follow(self: Arc<Self>) {
-        let root_key = self.file().map(|file| file.path().to_owned());
-        let mut files = FileChanges::of(root_key.into_iter().chain([self.signing_key.clone()]));
+        // Only this node changes the delivered files.
+        let root_key = self.files().map(|it| it.configured.path().to_owned());
+        let signing_key = self.signing_key.configured.clone();
+        let mut files = FileChanges::of(root_key.into_iter().chain([signing_key]));
         let mut refused = None;
+        let mut retirements = 0;
         loop {
             next_round(LOOK_EVERY).await;
-            if files.look() || self.unusable.are_unusable() {
+            let turn = self.turn.lock().await;
+            // A retirement may let the other file lead.
+            let retired = self.group.applied().state.retired_root_keys().len();
+            let has_retired = std::mem::replace(&mut retirements, retired) != retired;
+            if files.look() || has_retired || self.unusable.are_unusable() {
                 // Both files, also if one is refused.
-                let root_key = self.read().await;
+                let root_key = self.read_root_keys().await;
                 let signing_key = self.read_signing_keys().await;
                 let why = root_key.clone().and(signing_key).err();
                 self.unusable.note(why.map(before_restart));
@@ -143,6 +170,8 @@ impl KeyFiles {
                     continue;
                 }
             }
+            // An enrollment may wait for a quorum, and an unlock must not.
+            drop(turn);
             let why = self.enroll().await.err();
             // Once for each reason.
             if why != refused
@@ -154,10 +183,15 @@ impl KeyFiles {
         }
     }
 
+    fn replace_files(&self, files: RootKeyFiles) {
+        if let Some(slot) = &self.root_key {
+            *slot.write() = files;
+        }
+    }
+
     async fn read_signing_keys(&self) -> Result<(), String> {
-        let path = self.signing_key.clone();
-        let reading = tokio::task::spawn_blocking(move || read_signing_keys(&path));
-        let keys = reading.await.map_err(|error| error.to_string())?;
+        let files = self.signing_key.clone();
+        let keys = aside(move || files.read().map_err(|error| error.to_string())).await;
         let keys = keys.map_err(|error| {
             format!("cannot reload the signing key, so the previous one stays in use: {error}")
         })?;
@@ -168,11 +202,17 @@ impl KeyFiles {
         Ok(())
     }
 
-    async fn read(&self) -> Result<(), String> {
-        let file = self.file();
-        let reading = tokio::task::spawn_blocking(move || keys_of(file.as_ref()));
-        let keys = reading.await.map_err(|error| error.to_string())?;
-        let keys = keys.map_err(|error| {
+    async fn read_root_keys(&self) -> Result<(), String> {
+        let Some(files) = self.files() else {
+            return Ok(());
+        };
+        let retired = self.group.applied().state.retired_root_keys().clone();
+        let seal = self.seal.clone();
+        let reading = aside(move || {
+            seal.note(&files);
+            files.keys(&retired).map_err(|error| error.to_string())
+        });
+        let keys = reading.await.map_err(|error| {
             format!("cannot reload the root key, so the previous one stays in use: {error}")
         })?;
         let Some(keys) = keys else {
@@ -229,6 +269,13 @@ impl KeyFiles {
             Err(_) => Ok(()),
         }
     }
+}
+
+async fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| error.to_string())?
 }
 
 /// Nothing is written as long as a Region has one root key, and all nodes have that.
@@ -305,18 +352,14 @@ fn lacking_alarm(state: &State, keyring: &RegionKeyRing) -> Option<String> {
 fn closed_alarm(state: &State, keyring: &RegionKeyRing) -> Option<String> {
     // A witness has no domain keys.
     if keyring.root_keys().is_none() && !state.domain_versions().is_empty() {
-        return Some(
-            "the root key of this node is sealed, so requests to it fail: run `meridian root-key \
-             unlock`"
-                .to_owned(),
-        );
+        return Some(SEALED_ALARM.to_owned());
     }
     keyring.follow(state);
     let mut versions = state.domain_versions().into_iter();
     let closed = versions.find(|version| keyring.domain_key(*version).is_none())?;
     Some(format!(
-        "the root keys of this node cannot unwrap domain key {closed}, so requests to it fail: \
-         replace the root key file with a copy from another node"
+        "the root keys of this node cannot unwrap domain key {closed}, so requests to it fail. \
+         Its root key file is outdated: {NEEDS_KEYS}"
     ))
 }
 

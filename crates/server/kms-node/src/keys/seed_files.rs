@@ -1,6 +1,7 @@
 //! Reads the signing keys and the recovery key, whose files hold seeds in hexadecimal.
 
-use kms_crypto::{CryptoError, RecoveryKey, SigningKey};
+use kms_admin::delivery::KeyBytes;
+use kms_crypto::{CryptoError, RecoveryKey, SigningKey, VerifyingKey};
 use kms_engine::signing_keys::SigningKeys;
 use kms_os::file::read_secret;
 use std::{
@@ -9,7 +10,10 @@ use std::{
 };
 use zeroize::Zeroizing;
 
+use super::delivered::{Delivered, SIGNING_KEY};
 use crate::config::NodeConfig;
+
+const RECENT_SIGNING_KEYS: usize = 4;
 
 /// A key file that cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -21,13 +25,72 @@ pub struct SeedFileError {
 
 /// A line of 64 hex digits for each key, the newest first.
 pub fn read_signing_keys(path: &Path) -> Result<SigningKeys, SeedFileError> {
-    let keys = read_seeds(path)?.into_iter();
-    let mut keys = keys.map(|seed| Arc::new(SigningKey::from_seed(seed)));
+    signing_keys(read_seeds(path)?, path)
+}
+
+fn signing_keys(seeds: Vec<KeyBytes>, path: &Path) -> Result<SigningKeys, SeedFileError> {
+    let mut keys = seeds
+        .into_iter()
+        .map(|it| Arc::new(SigningKey::from_seed(it)));
     let newest = keys.next().ok_or_else(|| SeedFileError {
         path: path.to_owned(),
         why: "it is empty".into(),
     })?;
     Ok(SigningKeys::new(newest, keys.collect()))
+}
+
+/// A node's two signing key files: the configured one, and the one that the kit has delivered.
+#[derive(Clone)]
+pub(crate) struct SigningKeyFiles {
+    pub(super) configured: PathBuf,
+    delivered: Delivered,
+}
+
+impl SigningKeyFiles {
+    pub(crate) fn of(config: &NodeConfig) -> Self {
+        Self {
+            configured: config.signing_key.clone(),
+            delivered: config.delivered.clone(),
+        }
+    }
+
+    /// Returns the keys of both. The Region's directory says which one is in use.
+    pub(crate) fn read(&self) -> Result<SigningKeys, SeedFileError> {
+        signing_keys(self.seeds(Vec::new())?, &self.configured)
+    }
+
+    fn seeds(&self, mut all: Vec<KeyBytes>) -> Result<Vec<KeyBytes>, SeedFileError> {
+        for path in self.delivered.both(SIGNING_KEY, &self.configured) {
+            for seed in read_seeds(&path)? {
+                all.extend((!all.contains(&seed)).then_some(seed));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Stores `new` in front of the most recent keys, which may be coming into use or still open
+    /// sessions from other Regions.
+    pub(super) fn store(
+        &self,
+        new: Vec<KeyBytes>,
+        in_use: Option<VerifyingKey>,
+    ) -> Result<(), SeedFileError> {
+        let mut text = Zeroizing::new(String::with_capacity(65 * (RECENT_SIGNING_KEYS + 1)));
+        for (position, seed) in self.seeds(new)?.into_iter().enumerate() {
+            let line = Zeroizing::new(hex::encode(seed.as_slice()));
+            let name = SigningKey::from_seed(seed).verifying();
+            if position < RECENT_SIGNING_KEYS || Some(name) == in_use {
+                text.extend([&line, "\n"]);
+            }
+        }
+        let stored = self
+            .delivered
+            .store(SIGNING_KEY, &self.configured, text.as_bytes());
+        stored.map_err(|error| SeedFileError {
+            path: self.delivered.path(SIGNING_KEY),
+            why: kms_os::error::explain(&error),
+        })
+    }
 }
 
 /// Only a local cluster has its recovery key on its nodes.

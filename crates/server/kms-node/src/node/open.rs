@@ -45,9 +45,11 @@ use crate::{
     keys::{
         certificates::{Certificates, load_identity, renew_own},
         key_stores::CustomKeyStores,
-        root_keys::{self, KeyFiles},
+        root_key_files::RootKeyFiles,
+        root_keys::KeyFiles,
         root_tokens::RootTokens,
-        seed_files::{read_recovery_key, read_signing_keys},
+        seal_status::SealStatus,
+        seed_files::{SigningKeyFiles, read_recovery_key},
         tokens::Logins,
     },
     region::{
@@ -73,25 +75,29 @@ impl Node {
         disturbances: Disturbances,
     ) -> Result<(Self, Inlets), NodeError> {
         // What the operator gave: keys, certificates, ports.
-        let root_key = root_keys::open_file(&config)?;
-        let roots = root_keys::keys_of(root_key.as_ref())?;
-        let signing = Arc::new(read_signing_keys(&config.signing_key)?);
+        let root_key = RootKeyFiles::open(&config)?;
+        let root_keys = |retired: &_| root_key.as_ref().map_or(Ok(None), |it| it.keys(retired));
+        // An unusable file is refused before anything is written.
+        root_keys(&Default::default())?;
+        let signing_key = SigningKeyFiles::of(&config);
+        let signing = Arc::new(signing_key.read()?);
+        let tls_files = config.delivered.tls_files(&config.tls);
         let settings = read_settings(&config)?;
         let recovery = read_recovery_key(&config)?;
         // A node whose certificate ended while it was off would find nobody.
         if let Err(error) = renew_own(
             &config.region,
-            &config.tls,
+            &tls_files,
             &config.data_dir,
             SystemClock.now(),
         ) {
             tracing::warn!(%error, "this node cannot renew its own certificate");
         }
-        let tls = load_identity(&config.tls, &config.data_dir)?;
+        let tls = load_identity(&tls_files, &config.data_dir)?;
         let tls = CurrentTls::from(tls);
-        let operators = Arc::new(read_operators(&config.tls.ca)?);
-        let api_tls = match &config.api_tls {
-            Some(files) => Some(Arc::new(ApiTls::load(files.clone()).await?)),
+        let operators = Arc::new(read_operators(&tls_files.ca)?);
+        let api_tls = match config.clone().with_delivered_files().api_tls {
+            Some(files) => Some(Arc::new(ApiTls::load(files).await?)),
             None => None,
         };
         let clock: Arc<dyn Clock> = match config.local {
@@ -151,10 +157,10 @@ impl Node {
         // After both checks, so that a refused start records nothing.
         data_dir::record_mode(&config)?;
         let invitation = read_invitation(&config, &state)?;
-        let signing_key = Some(signing.newest().verifying());
+        let newest = Some(signing.newest().verifying());
         let has_invited_key = invitation
             .iter()
-            .all(|it| it.check(&config, signing_key).is_ok());
+            .all(|it| it.check(&config, newest).is_ok());
         let certificates =
             Certificates::new(&config, tls.clone(), operators.clone(), clock.clone());
         certificates.trust(&state);
@@ -176,12 +182,15 @@ impl Node {
             traced,
             region_messages,
         };
+        let roots = root_keys(&state.retired_root_keys())?;
         let keyring = Arc::new(RegionKeyRing::new(roots, signing.clone()));
         let key_files = KeyFiles {
             group: group.clone(),
             keyring: keyring.clone(),
+            seal: SealStatus::open(&config.data_dir, root_key.as_ref()),
             root_key: root_key.map(RwLock::new),
-            signing_key: config.signing_key.clone(),
+            signing_key,
+            turn: Default::default(),
             unusable: UnusableFiles::default(),
         };
         let key_files = Arc::new(key_files);

@@ -254,7 +254,7 @@ impl Node {
         let auth = Authenticator::new(self.config.region.clone()).with_iam_scopes(iam_scopes);
         let auth = Arc::new(auth);
         if let Some(tls) = api_tls.clone() {
-            tasks.add_endless(self.certificates.clone().follow_port(tls));
+            tasks.add_endless(self.certificates.clone().follow_port(tls, true));
         }
         if let Some(health) = health {
             // To the end: who watches a node that stops sees it stop.
@@ -274,7 +274,7 @@ impl Node {
             let proxy = Arc::new(XksProxy { service, tenants });
             tasks.add_endless(proxy.clone().follow());
             if let Some(tls) = port.tls.clone() {
-                tasks.add_endless(self.certificates.clone().follow_port(tls));
+                tasks.add_endless(self.certificates.clone().follow_port(tls, false));
             }
             serve_protocol(port, proxy, ends.calls.clone().cancelled_owned())
         });
@@ -396,6 +396,7 @@ impl Node {
             keyring: self.keyring.clone(),
             settings: self.settings.clone(),
             configured: Arc::new(configured),
+            delivered: self.config.delivered.clone(),
             recovery: self.recovery.clone(),
         })
     }
@@ -430,6 +431,7 @@ impl Node {
             space: self.space.clone(),
             certificates: self.certificates.clone(),
             backups: self.backups.clone(),
+            challenge: Default::default(),
             started: tokio::time::Instant::now(),
         }
     }

@@ -2,10 +2,10 @@
 //! present state (rule 17). A secret is listed unless the state shows that it was replaced.
 
 use kms_state::{
-    Key, Lockout, MaterialInfo, MaterialStatus, RegionRole, RobbedRegion, State, StolenItem,
-    TheftId, TheftReport,
+    Key, Lifecycle, Lockout, MaterialInfo, MaterialStatus, RegionRole, RobbedRegion, State,
+    StolenItem, TheftId, TheftReport,
 };
-use kms_types::{AccountId, Region, Timestamp};
+use kms_types::{AccountId, KeyId, KeyOrigin, KeySpec, Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::risk::secrets::{SecretEntry, SecretKind, StolenFile, is_named};
@@ -86,6 +86,53 @@ pub fn exposures(state: &State, node: &NodeSecrets) -> BTreeSet<Exposure> {
     thefts.flat_map(|theft| theft.exposures()).collect()
 }
 
+/// Returns the keys whose exposure ends if this Region rotates them now: it generates their
+/// material, and no thief can read new material any more.
+pub fn keys_to_rotate(state: &State, after: Option<KeyId>) -> impl Iterator<Item = &Key> {
+    let thefts = Vec::from_iter(state.thefts());
+    state
+        .keys_after(after)
+        .map(|key| &**key)
+        .filter(move |key| {
+            let is_own =
+                |region: &&Region| key.multi_region.iter().all(|it| it.primary == **region);
+            let Some(region) = state.region().filter(is_own) else {
+                return false;
+            };
+            let is_exposed = |(id, report): &(TheftId, &TheftReport)| {
+                let theft = KnownTheft {
+                    state,
+                    node: &NodeSecrets::default(),
+                    region,
+                    id: *id,
+                    report,
+                    acknowledged: Vec::new(),
+                };
+                let own = state.stolen_keys(*id).and_then(|it| it.domain_version);
+                let is_own_exposed = own.is_some_and(|version| {
+                    domain_key_end(state, version).is_none_or(|since| has_old_material(key, since))
+                });
+                lockout_time(state, *id, report).is_some()
+                    && (is_own_exposed || theft.has_shared_material(key, &theft.robbed()))
+            };
+            (key.spec, key.origin) == (KeySpec::SymmetricDefault, KeyOrigin::AwsKms)
+                && key.lifecycle == Lifecycle::Enabled
+                && thefts.iter().any(is_exposed)
+        })
+}
+
+/// Returns the time after which the thief cannot read this Region's new material, once it is known.
+pub fn lockout_time(state: &State, id: TheftId, report: &TheftReport) -> Option<Timestamp> {
+    let mut time = report.at;
+    if let Some(version) = state.stolen_keys(id).and_then(|it| it.domain_version) {
+        time = time.max(domain_key_end(state, version)?);
+    }
+    for (region, _) in report.regions.iter().filter(|(_, it)| has_data(it)) {
+        time = time.max(state.lockout(id, region)?.at);
+    }
+    Some(time)
+}
+
 /// Returns `true` if a key has material from before `since` that encrypts, or could do so.
 pub fn has_old_material(key: &Key, since: Timestamp) -> bool {
     usable_materials(key).any(|material| material.created_at <= since)
@@ -94,11 +141,15 @@ pub fn has_old_material(key: &Key, since: Timestamp) -> bool {
 /// Returns `true` if whoever has this version of the domain key knows material that is in use, or
 /// will know the next.
 pub fn exposes_material(state: &State, domain_version: u32) -> bool {
-    let replaced_at = state
-        .domain_key_replaced_at(domain_version)
+    domain_key_end(state, domain_version)
+        .is_none_or(|since| state.keys().any(|key| has_old_material(key, since)))
+}
+
+fn domain_key_end(state: &State, version: u32) -> Option<Timestamp> {
+    state
+        .domain_key_replaced_at(version)
         .or(state.domain_key_since())
-        .filter(|_| state.domain_versions().last() > Some(&domain_version));
-    replaced_at.is_none_or(|since| state.keys().any(|key| has_old_material(key, since)))
+        .filter(|_| state.domain_versions().last() > Some(&version))
 }
 
 /// The state of the key does not matter: it can be enabled, its deletion can be cancelled, and its
@@ -187,10 +238,7 @@ impl KnownTheft<'_> {
                 if own.is_some_and(|version| exposes_material(state, version)) {
                     return here(true);
                 }
-                let robbed = report.regions.iter().filter(|(_, robbed)| has_data(robbed));
-                let robbed = Vec::from_iter(
-                    robbed.map(|(region, _)| (region, state.lockout(self.id, region))),
-                );
+                let robbed = self.robbed();
                 let keys = state
                     .keys()
                     .filter(|key| self.has_shared_material(key, &robbed));
@@ -204,6 +252,11 @@ impl KnownTheft<'_> {
                 in_robbed(&|_, robbed| has_data(robbed))
             }
         }
+    }
+
+    fn robbed(&self) -> Vec<(&Region, Option<&Lockout>)> {
+        let robbed = self.report.regions.iter().filter(|(_, it)| has_data(it));
+        Vec::from_iter(robbed.map(|(region, _)| (region, self.state.lockout(self.id, region))))
     }
 
     fn with_ids(

@@ -65,6 +65,12 @@ pub fn is_in_memory(path: &Path) -> io::Result<bool> {
     Ok(MAGIC_NUMBERS.contains(&(rustix::fs::statfs(path)?.f_type as u32)))
 }
 
+/// Returns `true` if files there end at a reboot, or with the container whose own layer they are in.
+pub fn is_ephemeral(path: &Path) -> io::Result<bool> {
+    const OVERLAY: u32 = 0x794c_7630;
+    Ok(is_in_memory(path)? || rustix::fs::statfs(path)?.f_type as u32 == OVERLAY)
+}
+
 /// Locks the `group`th run of `size` TCP ports against other callers, until the result is dropped.
 pub fn lock_port_group(group: u16, _size: u16) -> io::Result<OwnedFd> {
     // Abstract names belong to the network namespace, like ports. Earlier releases lock them too.

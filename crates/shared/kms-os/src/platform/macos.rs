@@ -62,6 +62,10 @@ pub fn is_in_memory(_path: &Path) -> io::Result<bool> {
     unsupported("a RAM disk looks like any other disk")
 }
 
+pub fn is_ephemeral(path: &Path) -> io::Result<bool> {
+    is_in_memory(path)
+}
+
 pub fn lock_port_group(group: u16, size: u16) -> io::Result<OwnedFd> {
     // Unlike a lock file, a UDP port is shared between users and leaves nothing behind.
     Ok(UdpSocket::bind((Ipv4Addr::LOCALHOST, group * size))?.into())

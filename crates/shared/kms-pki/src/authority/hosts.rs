@@ -15,7 +15,9 @@ use x509_cert::{
     ext::pkix::{SubjectAltName, name::GeneralName},
 };
 
-use super::{AUTHORITY_DAYS, Issued, LEAF_DAYS, PkiError, file_error, new_key, set_validity};
+use super::{
+    AUTHORITY_DAYS, Issued, LEAF_DAYS, P256Point, PkiError, file_error, new_key, set_validity,
+};
 use crate::validity::begin_of;
 
 const AUTHORITY_NAME: &str = "Meridian API authority";
@@ -121,31 +123,38 @@ impl HostAuthority {
     pub fn issue(&self, hosts: &[String], now: Timestamp) -> Result<Issued, PkiError> {
         let hosts = hosts.iter().map(|host| without_root(host).to_owned());
         let issued = issue(&self.issuer, LEAF_NAME, hosts.collect(), now)?;
-        self.verify(&issued, now).map_err(PkiError::NotPermitted)?;
+        self.verify(&issued.certificate_pem, now)
+            .map_err(PkiError::NotPermitted)?;
         Ok(issued)
     }
 
     /// Renews a certificate of this authority for the same names and key, even if it has expired.
     pub fn renew(&self, earlier: &Issued, now: Timestamp) -> Result<Issued, PkiError> {
-        let der = parse(&earlier.certificate_pem).map_err(|_| PkiError::OtherIssuer)?;
+        let hosts = self.own_hosts(&earlier.certificate_pem)?;
+        let key = KeyPair::from_pem(&earlier.key_pem)?;
+        certify(&self.issuer, LEAF_NAME, hosts, key, now)
+    }
+
+    /// Like [`Self::renew`], for a P-256 key whose private half is on a node. Returns the PEM.
+    pub fn recertify(&self, pem: &str, now: Timestamp) -> Result<String, PkiError> {
+        let params = leaf_params(LEAF_NAME, self.own_hosts(pem)?, now)?;
+        Ok(params.signed_by(&P256Point::of(pem)?, &self.issuer)?.pem())
+    }
+
+    /// Returns the names in a certificate, if this authority has issued it.
+    fn own_hosts(&self, pem: &str) -> Result<Vec<String>, PkiError> {
+        let der = parse(pem).map_err(|_| PkiError::OtherIssuer)?;
         let (begin, hosts) = begin_of(&der)
             .zip(hosts_of(&der))
             .ok_or(PkiError::OtherIssuer)?;
-        self.verify(earlier, begin)
-            .map_err(|_| PkiError::OtherIssuer)?;
-        certify(
-            &self.issuer,
-            LEAF_NAME,
-            hosts,
-            KeyPair::from_pem(&earlier.key_pem)?,
-            now,
-        )
+        self.verify(pem, begin).map_err(|_| PkiError::OtherIssuer)?;
+        Ok(hosts)
     }
 
     /// Verifies a certificate as a client would at the given time.
-    fn verify(&self, issued: &Issued, at: Timestamp) -> Result<(), webpki::Error> {
+    fn verify(&self, pem: &str, at: Timestamp) -> Result<(), webpki::Error> {
         let root = parse(&self.certificate_pem)?;
-        let leaf = parse(&issued.certificate_pem)?;
+        let leaf = parse(pem)?;
         let anchors = [webpki::anchor_from_trusted_cert(&root)?];
         let provider = rustls::crypto::aws_lc_rs::default_provider();
         let algorithms = provider.signature_verification_algorithms.all;
@@ -227,6 +236,18 @@ fn certify(
     key: KeyPair,
     now: Timestamp,
 ) -> Result<Issued, PkiError> {
+    let params = leaf_params(common_name, names, now)?;
+    Ok(Issued {
+        certificate_pem: params.signed_by(&key, authority)?.pem(),
+        key_pem: key.serialize_pem(),
+    })
+}
+
+fn leaf_params(
+    common_name: &str,
+    names: Vec<String>,
+    now: Timestamp,
+) -> Result<CertificateParams, PkiError> {
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name = DistinguishedName::new();
     params
@@ -236,8 +257,5 @@ fn certify(
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     set_validity(&mut params, now, LEAF_DAYS)?;
-    Ok(Issued {
-        certificate_pem: params.signed_by(&key, authority)?.pem(),
-        key_pem: key.serialize_pem(),
-    })
+    Ok(params)
 }

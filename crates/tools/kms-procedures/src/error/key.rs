@@ -1,5 +1,7 @@
 //! Errors of the procedures that create and replace a Region's keys.
 
+use kms_os::table::indented_lines as lines;
+use kms_types::{NodeId, Region};
 use std::path::PathBuf;
 
 /// Why keys were not created or replaced.
@@ -63,6 +65,39 @@ pub enum KeyError {
          the command again. Remove a stolen or lost node with: meridian node remove"
     )]
     NotOnNodes(String),
+    #[error(
+        "the old secrets still work, because these nodes cannot take new ones. Repeat the command \
+         when they can, or copy the files by hand, as its --help says:{}",
+        lines(.0)
+    )]
+    NotDelivered(Vec<String>),
+    #[error("{0}")]
+    Obstacle(String),
+    #[error("it is locked: run `meridian root-key unlock`")]
+    Locked,
+    #[error("it lacks keys that are not saved here: run `meridian region rekey --kit`")]
+    NotSaved,
+    #[error(
+        "node {0} has the root key in clear, and others sealed: run `meridian root-key seal --kit`"
+    )]
+    PartlySealed(NodeId),
+    #[error("`{0}` is a witness, which has no root key")]
+    Witness(Region),
+    #[error(
+        "a node of `{0}` is reported as stolen, and the thief could get the new secrets: run \
+         `meridian theft`"
+    )]
+    ThiefMayBeMember(Region),
+    #[error(
+        "{1} exposed keys of {0} are not rotated yet, perhaps because one of their Regions is down"
+    )]
+    NotRotated(Region, u64),
+    #[error("no root or service has the access key id `{}`", .0.escape_debug())]
+    NoCredential(String),
+    #[error("the new secrets are saved in the operator directory: pass --operator")]
+    NoOperatorDirectory,
+    #[error("another command is replacing these secrets, and holds `{}`", .0.display())]
+    OtherJob(PathBuf),
     #[error(
         "the root key is sealed: pass --passphrase-file, or --share once for each required share"
     )]

@@ -34,8 +34,9 @@ pub enum KitError {
     #[error("not every Region has confirmed; repeat the command when they can:{}", lines(.0))]
     NotEverywhere(Vec<String>),
     #[error(
-        "the old authority is still trusted. Copy the files in each of these directories to its \
-         node, as listed, and repeat the command. From then on, use the `operator` directory beside them:{}",
+        "the old authority is still trusted, because these nodes lack their new files. Copy the files \
+         that are listed, start or remove any other node, and repeat the command. From then on, use \
+         the `operator` directory in --output:{}",
         lines(.0)
     )]
     CertificatesNotInstalled(Vec<String>),

@@ -1,7 +1,7 @@
 //! Replaces the kit and the certificate authority, without an outage.
 //!
-//! First every Region trusts both authorities. Then the operator installs new node certificates.
-//! Only when every node has its new files is the old authority retired.
+//! First every Region trusts both authorities. Then the nodes get new certificates, by a delivery or
+//! from the operator. Only when every node has its new files is the old authority retired.
 
 mod node_files;
 mod plan;
@@ -14,11 +14,12 @@ use kms_admin::{
 };
 use kms_failover::risk::secrets::SecretKind;
 use kms_os::{
-    error::io_error,
+    error::{explain, io_error},
     file::{read_to_string, replace_private},
     system::now,
 };
 use kms_pki::authority::hosts::HostAuthority;
+use kms_types::DeploymentId;
 use std::{
     path::{Path, PathBuf},
     time::Duration,
@@ -33,12 +34,16 @@ use super::{
     register::{AllLeaders, RegionLeader},
 };
 use crate::{
-    KitError, Notify, ProcedureError, Remainder, files,
+    KitError, Notify, ProcedureError, Remainder,
+    delivery::saved::SavedSecrets,
+    files,
     thefts::{Exposures, Theft},
 };
 
 /// Nodes look for new certificates every five seconds.
 const RELOAD_WAIT: Duration = Duration::from_secs(12);
+/// A follower refuses the new operator until it has learned of the new authority.
+const TRUST_WAIT: Duration = Duration::from_secs(3);
 const RELOAD_PAUSE: Duration = Duration::from_millis(500);
 
 /// What the operator asks for.
@@ -97,8 +102,8 @@ impl KitReplacement<'_> {
         trusted
     }
 
-    /// Retires the old authority, or fails and names the files that nodes still lack. If this run
-    /// has only just begun the replacement, nobody has copied any.
+    /// Gives the nodes their files and retires the old authority, or fails and names the files that
+    /// they still lack. If this run has only just begun the replacement, nobody has copied any.
     pub async fn finish(&self, is_first_run: bool) -> Result<KitReplacementReport, ProcedureError> {
         let old_pem = self.old.authority.certificate_pem();
         let operator = self.operator_dir();
@@ -119,7 +124,7 @@ impl KitReplacement<'_> {
         };
         // The thief can read new secrets until the old authority is retired, but not afterwards.
         let mut remainders = Vec::new();
-        if self.is_stolen && !is_first_run {
+        if self.is_stolen {
             if !was_retired {
                 remainders.extend(Theft::Kit.report(&access, &[], self.notify).await);
             } else if Exposures::recorded(&access).await.is_empty() {
@@ -154,7 +159,7 @@ impl KitReplacement<'_> {
         })
     }
 
-    fn operator_dir(&self) -> PathBuf {
+    pub(crate) fn operator_dir(&self) -> PathBuf {
         self.output.join("operator")
     }
 
@@ -168,7 +173,6 @@ impl KitReplacement<'_> {
     }
 
     async fn trust_both(&self, access: &Access) -> Result<(), ProcedureError> {
-        let old_pem = self.old.authority.certificate_pem();
         // It fails if a Region has retired the old authority.
         let mut leaders = AllLeaders::find(access, self.old).await?;
         let registrations = leaders.registrations();
@@ -181,9 +185,7 @@ impl KitReplacement<'_> {
             for RegionLeader { client, view } in &mut leaders.0 {
                 PinnedClient::new(access, &view.region, client).await?;
             }
-            if self.is_old_sealed && !self.seal.seals() {
-                return Err(KitError::SuccessorUnsealed.into());
-            }
+            self.check_seal()?;
             if registered.iter().any(|root| root.authorities.len() > 1) {
                 let loss = "another replacement has not finished, and its new kit stops working. \
                     To finish that one, pass its --output";
@@ -192,20 +194,9 @@ impl KitReplacement<'_> {
                     name: "abandon".into(),
                 })?;
             }
-            let old = self.old;
-            let new = Kit {
-                deployment: leaders.0.first().map(|leader| leader.view.deployment),
-                // It must still open the backups that exist.
-                other_seeds: [std::slice::from_ref(&old.backup_seed), &old.other_seeds].concat(),
-                api_authority: current_api_authority(access, old)?,
-                predecessor: Some(old_pem.to_owned()),
-                contacts: contacts.clone(),
-                profiles: old.profiles.clone(),
-                ..Kit::generate(&[])?
-            };
-            files::create(self.output, |dir| self.seal.write(&new, &dir.join(FILE)))?;
         }
-        let new = self.open_successor()?;
+        let deployment = leaders.0.first().map(|leader| leader.view.deployment);
+        let new = self.successor(access, deployment, &contacts)?;
         let plan = self.plan(&new)?;
         let next = new.next_root(self.old, &registrations)?;
         let root = plan.trusting_both(next, registered.as_ref());
@@ -216,20 +207,44 @@ impl KitReplacement<'_> {
         ));
         files::create(&self.operator_dir(), |dir| {
             new.write_operator_dir(dir, &contacts)?;
-            access.operator().pins().get().write(dir)?;
-            replace_private(
-                &dir.join("ca.pem"),
-                [plan.new, plan.old].concat().as_bytes(),
-            )?;
-            for name in ["credentials", "api-ca.pem"] {
-                let path = access.folder().map(|it| it.join(name));
-                if let Some(path) = path.filter(|it| it.exists()) {
-                    let content = kms_os::file::read(&path).map_err(io_error("read", &path))?;
-                    replace_private(&dir.join(name), &content)?;
-                }
-            }
+            let both = [plan.new, plan.old].concat();
+            replace_private(&dir.join("ca.pem"), both.as_bytes())?;
+            carry_over(access, dir, self.old, &new)?;
             Ok(public::write(dir, &registration)?)
         })
+    }
+
+    /// Refuses a seal that is weaker than the old kit's.
+    pub(crate) fn check_seal(&self) -> Result<(), KitError> {
+        match self.is_old_sealed && !self.seal.seals() && !self.output.join(FILE).exists() {
+            true => Err(KitError::SuccessorUnsealed),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the new kit, after writing it unless an earlier run has.
+    pub(crate) fn successor(
+        &self,
+        access: &Access,
+        deployment: Option<DeploymentId>,
+        contacts: &[Contact],
+    ) -> Result<Kit, ProcedureError> {
+        self.check_seal()?;
+        if !self.output.join(FILE).exists() {
+            let old = self.old;
+            let new = Kit {
+                deployment,
+                // It must still open the backups that exist.
+                other_seeds: [std::slice::from_ref(&old.backup_seed), &old.other_seeds].concat(),
+                api_authority: current_api_authority(access, old)?,
+                predecessor: Some(old.authority.certificate_pem().to_owned()),
+                contacts: contacts.to_vec(),
+                profiles: old.profiles.clone(),
+                ..Kit::generate(&[])?
+            };
+            files::create(self.output, |dir| self.seal.write(&new, &dir.join(FILE)))?;
+        }
+        self.open_successor()
     }
 
     /// The output directory may hold an unrelated kit, or the old one itself.
@@ -253,22 +268,52 @@ impl KitReplacement<'_> {
             old_pem: self.old.authority.certificate_pem(),
             output: self.output,
         };
-        let deadline = Instant::now() + wait;
+        let began = Instant::now();
         loop {
             let mut missing = Vec::new();
+            let mut has_failed = false;
             for RegionLeader { client, view } in &mut leaders.0 {
-                for member in client.status(Default::default()).await?.members {
-                    missing.extend(files.missing(&view.region, &member).await?);
+                let members = client.status(Default::default()).await?.members;
+                let results = files.serve(&view.region, &members).await;
+                has_failed |= results.iter().any(Result::is_err);
+                for (member, lines) in members.iter().zip(results) {
+                    let name = files::node_name(&view.region, member.node);
+                    missing.extend(
+                        lines.unwrap_or_else(|it| vec![format!("{name}: {}", explain(&it))]),
+                    );
                 }
             }
             if missing.is_empty() {
                 return Ok(());
-            } else if Instant::now() >= deadline {
+            } else if began.elapsed() >= wait && (!has_failed || began.elapsed() >= TRUST_WAIT) {
                 return Err(KitError::CertificatesNotInstalled(missing).into());
             }
             sleep(RELOAD_PAUSE).await;
         }
     }
+}
+
+/// Gives a new operator directory the pins, credentials and saved keys of the present one.
+pub(crate) fn carry_over(
+    access: &Access,
+    dir: &Path,
+    old: &Kit,
+    new: &Kit,
+) -> Result<(), ProcedureError> {
+    access.operator().pins().get().write(dir)?;
+    let Some(from) = access.folder().or(access.local()) else {
+        return Ok(());
+    };
+    for name in ["credentials", "api-ca.pem"] {
+        let path = from.join(name);
+        if path.exists() {
+            let content = kms_os::file::read(&path).map_err(io_error("read", &path))?;
+            replace_private(&dir.join(name), &content)?;
+        }
+    }
+    let saved = SavedSecrets::open(dir, new)?;
+    saved.adopt(&SavedSecrets::open(from, old)?, false)?;
+    saved.adopt(&SavedSecrets::open(from, new)?, true)
 }
 
 /// A recovery may have given the operator a wider certificate for the kit's key.

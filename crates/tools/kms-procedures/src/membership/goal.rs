@@ -37,7 +37,11 @@ impl NodeGoal {
         if !is_reached {
             return Some(Remainder::RoleOvertaken(node));
         }
-        if self != Self::Gone && statuses.iter().any(|it| it.node == node && it.is_locked) {
+        // A new node may not have applied the Region's domain keys yet.
+        let is_locked = |it: &NodeStatus| {
+            it.is_locked || it.own_root_key.is_empty() && !newest.root_keys.is_empty()
+        };
+        if self != Self::Gone && statuses.iter().any(|it| it.node == node && is_locked(it)) {
             let why = "it is a member, but serves only after `meridian root-key unlock`, or with \
                 the Region's `root.key`";
             let why = why.to_owned();
@@ -77,7 +81,15 @@ pub(super) fn check_newcomer(
     leader: &NodeStatus,
     own: &NodeStatus,
 ) -> Result<(), ProcedureError> {
-    check_api_address(request, own).and(check_signing_key(leader, own))
+    check_api_address(request, own)?;
+    check_signing_key(leader, own)?;
+    // A locked node has none yet, and votes all the same.
+    let root_key = &own.own_root_key;
+    match own.region != leader.region || root_key.is_empty() || leader.root_keys.contains(root_key)
+    {
+        true => Ok(()),
+        false => Err(ProcedureError::OtherRootKey(own.node)),
+    }
 }
 
 /// Checks an API address against what the node at the cluster address says. Commands send requests
@@ -133,6 +145,11 @@ mod tests {
             check(&[node(1, "a")]),
             Err(ProcedureError::UnreachableLearner { .. })
         );
+        let outdated = NodeStatus {
+            own_root_key: "old".into(),
+            ..node(2, "a")
+        };
+        assert_matches!(check(&[outdated]), Err(ProcedureError::OtherRootKey(2)));
         assert_matches!(check(&[]), Ok(Some(Remainder::Unchecked { .. })));
     }
 

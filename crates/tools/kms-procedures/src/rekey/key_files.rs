@@ -6,7 +6,7 @@
 //! those.
 
 use kms_admin::admin_messages::NodeStatus;
-use kms_crypto::{RecipientId, SigningKey};
+use kms_crypto::RecipientId;
 use kms_os::{
     error::io_error,
     file::read_secret,
@@ -20,6 +20,7 @@ use zeroize::Zeroizing;
 
 use crate::{
     KeyError, Notify, ProcedureError,
+    delivery::saved::signing_name as name,
     files::JournalFile,
     root_key::plan::{RotationPlan, key_names},
 };
@@ -43,11 +44,11 @@ pub struct KeyFiles {
 }
 
 /// The public names of the keys that the Region changes to.
-pub(super) struct NewKeys {
-    pub(super) root_key: Option<RecipientId>,
-    pub(super) signing_key: String,
+pub(crate) struct NewKeys {
+    pub(crate) root_key: Option<RecipientId>,
+    pub(crate) signing_key: String,
     /// They were made before the theft was reported, and may have been on the stolen node.
-    pub(super) predate_theft: bool,
+    pub(crate) predate_theft: bool,
 }
 
 /// Decides whether the keys of an unfinished rekey count as new. If they were on the nodes before
@@ -313,11 +314,6 @@ impl KeyFiles {
 /// Returns the public halves of the keys in a `signing.key`, newest first and in hex.
 pub fn signing_key_names(path: &Path) -> Result<Vec<String>, ProcedureError> {
     Ok(read_seeds(path)?.iter().map(name).collect())
-}
-
-/// The public half of a signing key, in hex.
-fn name(seed: &Seed) -> String {
-    hex::encode(SigningKey::from_seed(seed.clone()).verifying().0)
 }
 
 /// The keys of a signing key file, the newest first.

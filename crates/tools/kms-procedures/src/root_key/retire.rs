@@ -87,7 +87,11 @@ pub async fn retire(
     };
 
     journal.write(&plan)?;
-    let reply = retire_within(access, region, keep, enroll, limit).await;
+    let request = messages::RetireRootKeysRequest {
+        enroll,
+        ..keeping(keep)
+    };
+    let reply = retire_within(access, region, request, limit).await;
     if reply.is_err() {
         // Only a run that may have taken effect can be resumed.
         let after = leader_status(access, region).await;
@@ -169,28 +173,41 @@ async fn is_unrelated_on_all_nodes(
     Ok(true)
 }
 
-/// Retires the other keys, after waiting for the nodes to read their files and enroll `keep`.
+/// Returns the request that leaves only `keep`, once every member has it.
+pub(crate) fn keeping(keep: RecipientId) -> messages::RetireRootKeysRequest {
+    messages::RetireRootKeysRequest {
+        keep: keep.to_string(),
+        ..Default::default()
+    }
+}
+
+/// Retires the other keys, after waiting for the nodes to read their files and enroll the new one.
 pub(crate) async fn retire_when_enrolled(
     access: &Access,
     region: Option<&Region>,
-    keep: RecipientId,
-    enroll: bool,
+    request: messages::RetireRootKeysRequest,
 ) -> Result<messages::ChangeReply, ProcedureError> {
-    retire_within(access, region, keep, enroll, TAKEN_UP_WITHIN).await
+    retire_within(access, region, request, TAKEN_UP_WITHIN).await
 }
 
 async fn retire_within(
     access: &Access,
     region: Option<&Region>,
-    keep: RecipientId,
-    enroll: bool,
+    request: messages::RetireRootKeysRequest,
     limit: Duration,
 ) -> Result<messages::ChangeReply, ProcedureError> {
     let deadline = Instant::now() + limit;
     loop {
-        match retire_others(access, region, keep, enroll).await {
-            Err(error) if is_early(&error) && Instant::now() < deadline => sleep(PAUSE).await,
-            done => return done,
+        let retire =
+            async |leader: &mut AdminClient| Ok(leader.retire_root_keys(request.clone()).await?);
+        match access.command(region, retire).await {
+            // A node has not looked at its file yet.
+            Err(OperatorError::Refused(AdminError::Unavailable(_)))
+                if Instant::now() < deadline =>
+            {
+                sleep(PAUSE).await
+            }
+            done => return Ok(done?),
         }
     }
 }
@@ -206,29 +223,6 @@ pub(crate) async fn drop_retired_keys(
         return Err(KeyError::Unverified("another root key still unlocks the Region").into());
     }
     Ok(file.keep_only(keep, &mut OsEntropy)?)
-}
-
-async fn retire_others(
-    access: &Access,
-    region: Option<&Region>,
-    keep: RecipientId,
-    enroll: bool,
-) -> Result<messages::ChangeReply, ProcedureError> {
-    let request = messages::RetireRootKeysRequest {
-        keep: keep.to_string(),
-        enroll,
-    };
-    let retire =
-        async |leader: &mut AdminClient| Ok(leader.retire_root_keys(request.clone()).await?);
-    Ok(access.command(region, retire).await?)
-}
-
-/// A node has not looked at its file yet.
-fn is_early(error: &ProcedureError) -> bool {
-    matches!(
-        error,
-        ProcedureError::Operator(OperatorError::Refused(AdminError::Unavailable(_)))
-    )
 }
 
 #[cfg(test)]

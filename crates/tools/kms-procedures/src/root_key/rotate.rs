@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::{
     plan::{RotationPlan, RotationProgress, key_names},
-    retire::{finish, forget_interrupted_run, retire_when_enrolled},
+    retire::{finish, forget_interrupted_run, keeping, retire_when_enrolled},
 };
 use crate::{KeyError, ProcedureError, serving::leader_status};
 
@@ -64,7 +64,7 @@ pub async fn rotate_in_place(
     let plan = RotationPlan::of_file(file, &leader_status(access, region).await?)?;
     execute(&plan, file)?;
     let keep = file.root_keys()?.newest().recipient();
-    let reply = retire_when_enrolled(access, region, keep, false).await?;
+    let reply = retire_when_enrolled(access, region, keeping(keep)).await?;
     finish(access, region, file, keep, reply.summary).await
 }
 

@@ -82,9 +82,16 @@ impl Responders {
         }
     }
 
-    pub(super) async fn acknowledge(&mut self, names: &[String]) -> Delivery {
+    pub(super) fn thefts(&self) -> BTreeSet<TheftId> {
         let ids = self.replies().flat_map(|reply| &reply.thefts);
-        let thefts: BTreeSet<_> = ids.flat_map(|id| id[..].try_into()).map(TheftId).collect();
+        ids.flat_map(|id| id[..].try_into()).map(TheftId).collect()
+    }
+
+    pub(super) async fn acknowledge(
+        &mut self,
+        thefts: BTreeSet<TheftId>,
+        names: &[String],
+    ) -> Delivery {
         if thefts.is_empty() {
             return Delivery::default();
         }
@@ -96,11 +103,13 @@ impl Responders {
 
     fn draft_report(&self, theft: Theft<'_>, replaced: &[SecretKind]) -> Option<TheftReport> {
         let informants = self.informants(match theft {
+            Theft::OperatorDirectory => return None,
             Theft::Kit => None,
             Theft::Node(region) | Theft::Witness(region) => Some(region),
         });
         let directory = newest_directory(&informants)?;
         let (item, voters) = match theft {
+            Theft::OperatorDirectory => return None,
             Theft::Kit => (StolenItem::Kit, directory.voters.clone()),
             Theft::Node(region) | Theft::Witness(region) => (
                 StolenItem::Node,

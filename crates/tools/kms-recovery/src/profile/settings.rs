@@ -81,6 +81,7 @@ pub(super) fn omitted(config: &NodeConfig) -> Vec<String> {
         signing_key: _,
         voters: _,
         kit_registration: _,
+        delivered: _,
         profile: _,
         // Used only to found a Region, or to start an empty node.
         allow_volatile_data_dir: _,

@@ -3,7 +3,7 @@
 use kms_crypto::SigningKey;
 use kms_node::{
     config::{NodeConfig, invitation::Invitation},
-    keys::{root_keys, root_tokens, seed_files::read_signing_keys},
+    keys::{root_key_files::RootKeyFiles, root_tokens, seed_files::read_signing_keys},
 };
 use kms_os::system::OsEntropy;
 use kms_raft::Applied;
@@ -98,10 +98,11 @@ fn root_keys(
         FileProvider::create(&file.file, entropy)?;
         Ok(())
     })?;
-    let opened = root_keys::open_file(config)?.ok_or(RestoreError::Witness)?;
+    let files = RootKeyFiles::open(config)?.ok_or(RestoreError::Witness)?;
+    let opened = files.leading();
     let keys = match opened.root_keys() {
         Err(RootKeyError::Sealed { .. }) if !file.tokens.is_empty() => {
-            root_tokens::open(&opened, &file.tokens)?.root_keys()
+            root_tokens::open(opened, &file.tokens)?.root_keys()
         }
         keys => keys,
     };

@@ -575,6 +575,9 @@ impl AdminHandler for TestAdmin {
     ) -> Result<admin::RescueKeyReply, AdminError> {
         Err(no_regions())
     }
+    async fn deliver(&self, _: admin::DeliverRequest) -> Result<admin::DeliverReply, AdminError> {
+        Err(no_regions())
+    }
     async fn restore_secrets(
         &self,
         _: admin::RestoreSecretsRequest,

@@ -1,12 +1,15 @@
 //! Writes each node's certificates of the new authority, and finds those that are not installed.
 
+use futures::future::join_all;
 use kms_admin::{
     OperatorError,
     access::Access,
     admin_messages::{ConfiguredFile, Member},
+    delivery::{Delivery, NodeCertificates},
     deployment::DeploymentView,
 };
 use kms_os::{
+    error::io_error,
     file::{read_to_string, write_private},
     system::now,
 };
@@ -15,7 +18,7 @@ use kms_types::Region;
 use std::path::Path;
 
 use super::key_of;
-use crate::{ProcedureError, files, kit::Kit, pins};
+use crate::{ProcedureError, delivery::Addressee, files, kit::Kit, pins};
 
 /// The certificates that a replacement gives to the nodes.
 pub(super) struct NodeFiles<'a> {
@@ -26,12 +29,37 @@ pub(super) struct NodeFiles<'a> {
     pub(super) output: &'a Path,
 }
 
+/// A member that has not stored the new authority could never again catch up from peers that have
+/// only its certificates. So none gets one before all have the authority.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DeliveryStep {
+    Authorities,
+    Certificates,
+}
+
 impl NodeFiles<'_> {
-    /// Writes the member's files if it needs them, and describes those that it has not loaded.
-    pub(super) async fn missing(
+    /// Serves the members of one Region, and describes what they lack. Fails for each that does not
+    /// respond or refuses its files.
+    pub(super) async fn serve(
+        &self,
+        region: &Region,
+        members: &[Member],
+    ) -> Vec<Result<Vec<String>, ProcedureError>> {
+        let all = |step| join_all(members.iter().map(move |it| self.missing(region, it, step)));
+        let results = all(DeliveryStep::Authorities).await;
+        match results.iter().all(Result::is_ok) {
+            true => all(DeliveryStep::Certificates).await,
+            false => results,
+        }
+    }
+
+    /// Writes the member's files if it needs them, and delivers them if it can store them. Describes
+    /// those that the operator must copy.
+    async fn missing(
         &self,
         region: &Region,
         member: &Member,
+        step: DeliveryStep,
     ) -> Result<Vec<String>, ProcedureError> {
         let dir = self.output.join(files::node_name(region, member.node));
         let mut node = self.access.operator().connect(&member.cluster).await?;
@@ -57,6 +85,13 @@ impl NodeFiles<'_> {
             Some(kms_crypto::sha256(&[&content]))
         };
         let mut lacking = files_to_copy(|setting| reply.tls_files.get(setting), digest);
+        if !lacking.is_empty()
+            && reply.delivery_obstacle.is_empty()
+            && !reply.delivery_challenge.is_empty()
+        {
+            self.deliver(&dir, region, member, step).await?;
+            return Ok(Vec::new());
+        }
         if lacking.is_empty() {
             if has_new_certificate {
                 return Ok(lacking);
@@ -68,6 +103,33 @@ impl NodeFiles<'_> {
         let heading = format!("{} to {}", dir.display(), member.cluster);
         let lines = lacking.iter().map(|line| format!("  {line}"));
         Ok([heading].into_iter().chain(lines).collect())
+    }
+
+    async fn deliver(
+        &self,
+        dir: &Path,
+        region: &Region,
+        member: &Member,
+        step: DeliveryStep,
+    ) -> Result<(), ProcedureError> {
+        let read = |name| {
+            let path = dir.join(name);
+            read_to_string(&path).map_err(io_error("read", &path))
+        };
+        let delivery = match step {
+            DeliveryStep::Authorities => Delivery::Authorities(read("ca.pem")?),
+            DeliveryStep::Certificates => Delivery::Certificates(NodeCertificates {
+                node: read("node.pem")?,
+                issuer: (read("issuer.pem")?, read("issuer.key")?.into()),
+                api: None,
+            }),
+        };
+        let mut node = Addressee::connect(self.access, self.new, region, member).await?;
+        node.send(self.new, &delivery).await?;
+        if step == DeliveryStep::Certificates {
+            self.new.operator("")?.status(&member.cluster).await?;
+        }
+        Ok(())
     }
 
     fn write(

@@ -1,0 +1,243 @@
+//! A node's two root key files: the configured one, and the one that the kit has delivered. It uses
+//! the keys of both, so that a tool which puts an old file back loses nothing.
+
+use kms_crypto::{RecipientId, RootKey};
+use kms_engine::entropy::OsEntropy;
+use kms_os::file::read_secret_verbatim;
+use kms_rootkey::{FileProvider, Opener, RootKeyError, RootKeyProvider, RootKeys, Seal};
+use std::{collections::BTreeSet, sync::Arc};
+use zeroize::Zeroizing;
+
+use super::delivered::{Delivered, ROOT_KEY};
+use crate::config::{NodeConfig, Passphrase};
+
+/// Both files, as far as they are opened.
+#[derive(Debug, Clone)]
+pub struct RootKeyFiles {
+    pub(super) configured: FileProvider,
+    delivered: FileProvider,
+    dir: Delivered,
+}
+
+impl RootKeyFiles {
+    /// Opens them as the configuration says. They may stay sealed. A witness has none.
+    pub fn open(config: &NodeConfig) -> Result<Option<Self>, RootKeyError> {
+        let Some(root_key) = &config.root_key else {
+            return Ok(None);
+        };
+        let files = Self::new(FileProvider::new(&root_key.file), config.delivered.clone());
+        tracing::info!(provider = %files.leading().describe(), "reading the root key");
+        if !files.leading().is_sealed()? && files.sealed().is_empty() {
+            return Ok(Some(files));
+        }
+        let passphrase = match (&root_key.passphrase, &root_key.passphrase_file) {
+            (Some(Passphrase(typed)), _) => typed.clone(),
+            (None, Some(path)) => match read_secret_verbatim(path) {
+                Ok(text) => Zeroizing::new(text.trim_end_matches('\n').to_owned()),
+                Err(error) => {
+                    tracing::error!(%error, "cannot read the passphrase of the root key");
+                    return Ok(Some(files));
+                }
+            },
+            (None, None) if !root_key.tokens.is_empty() => return Ok(Some(files)),
+            (None, None) => {
+                tracing::warn!("the root key is sealed: run `meridian root-key unlock`");
+                return Ok(Some(files));
+            }
+        };
+        match files.opened_by(&Opener::Passphrase(passphrase)) {
+            // A new seal was delivered, and the node can still be unlocked.
+            Err(error) if files.delivered.path().exists() => {
+                tracing::warn!(%error, "run `meridian root-key unlock`");
+                Ok(Some(files))
+            }
+            opened => opened.map(Some),
+        }
+    }
+
+    fn new(configured: FileProvider, dir: Delivered) -> Self {
+        let delivered = FileProvider::new(dir.path(ROOT_KEY));
+        Self {
+            configured,
+            delivered,
+            dir,
+        }
+    }
+
+    fn in_order(&self) -> Vec<&FileProvider> {
+        let paths = self.dir.both(ROOT_KEY, self.configured.path()).into_iter();
+        let file = |path| match path == self.configured.path() {
+            true => &self.configured,
+            false => &self.delivered,
+        };
+        paths.map(file).collect()
+    }
+
+    fn sealed(&self) -> Vec<&FileProvider> {
+        let mut files = self.in_order();
+        files.retain(|it| it.is_sealed().unwrap_or(false));
+        files
+    }
+
+    /// Returns the file that was written last.
+    pub fn leading(&self) -> &FileProvider {
+        self.in_order().swap_remove(0)
+    }
+
+    /// Opens each sealed file that it can. Fails if there are some, and it opens none.
+    pub(super) fn opened_by(&self, opener: &Opener) -> Result<Self, RootKeyError> {
+        let mut next = self.clone();
+        let mut results = Vec::new();
+        for file in self.sealed() {
+            let slot = match file.path() == self.configured.path() {
+                true => &mut next.configured,
+                false => &mut next.delivered,
+            };
+            results.push(file.opened_by(opener).map(|opened| *slot = opened));
+        }
+        let result = results.into_iter().reduce(|first, other| other.or(first));
+        result.transpose().map(|_| next)
+    }
+
+    /// Returns the keys of the files that are open, or `None` if there are none.
+    pub(crate) fn keys(
+        &self,
+        retired: &BTreeSet<RecipientId>,
+    ) -> Result<Option<RootKeys>, RootKeyError> {
+        let mut open = Vec::new();
+        for (position, file) in self.in_order().into_iter().enumerate() {
+            match file.root_keys() {
+                Ok(keys) => open.push(keys),
+                Err(RootKeyError::Sealed { .. }) => {}
+                Err(error) if position == 0 => return Err(error),
+                // If the Region needs its keys, an alarm names them.
+                Err(_) => {}
+            }
+        }
+        open.sort_by_key(|keys| retired.contains(&keys.newest().recipient()));
+        Ok(distinct(open.iter().flat_map(RootKeys::iter), usize::MAX))
+    }
+
+    /// Returns `true` if the file that leads is sealed, and nobody has opened it.
+    pub(super) fn is_locked(&self) -> bool {
+        matches!(
+            self.leading().root_keys(),
+            Err(RootKeyError::Sealed { .. } | RootKeyError::NotOpened { .. })
+        )
+    }
+
+    /// Returns the names of the keys that are stored without a seal.
+    pub(super) fn clear_keys(&self) -> BTreeSet<RecipientId> {
+        let files = self.in_order().into_iter();
+        let clear = Vec::from_iter(files.flat_map(|it| FileProvider::new(it.path()).root_keys()));
+        clear
+            .iter()
+            .flat_map(RootKeys::iter)
+            .map(|it| it.recipient())
+            .collect()
+    }
+
+    /// Stores `new` in front of the keys that are `enrolled`, and lets that file lead.
+    pub(super) fn store(
+        &mut self,
+        new: &RootKeys,
+        seal: Option<&Seal>,
+        enrolled: &BTreeSet<RecipientId>,
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        let held = self.keys(&BTreeSet::new())?;
+        let known = new.iter().chain(held.iter().flat_map(RootKeys::iter));
+        let needed = Vec::from_iter(known.filter(|key| enrolled.contains(&key.recipient())));
+        // The file that is replaced may be sealed, and have the only key that opens the Region.
+        if needed.is_empty() && self.delivered.path().exists() {
+            self.delivered.root_keys()?;
+        }
+        let keys = [new.newest()].into_iter().chain(needed);
+        let keys = distinct(keys, RootKeys::MAX_IN_FILE).unwrap_or_else(|| new.clone());
+        self.dir.create()?;
+        self.delivered =
+            self.leading()
+                .write_to(self.delivered.path(), &keys, seal, &mut OsEntropy)?;
+        Ok(self.dir.prefer(ROOT_KEY, self.configured.path())?)
+    }
+}
+
+fn distinct<'a>(keys: impl Iterator<Item = &'a Arc<RootKey>>, limit: usize) -> Option<RootKeys> {
+    let mut seen = BTreeSet::new();
+    let keys = keys.filter(|key| seen.insert(key.recipient()));
+    RootKeys::from_newest_on(keys.take(limit).cloned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kms_crypto::ShareCount;
+    use kms_rootkey::Recipients;
+    use std::{fs, path::Path};
+
+    fn fresh() -> RootKeys {
+        RootKeys::one(RootKey::generate(&mut OsEntropy))
+    }
+
+    fn names<const N: usize>(keys: [&RootKeys; N]) -> BTreeSet<RecipientId> {
+        keys.map(|it| it.newest().recipient()).into()
+    }
+
+    /// The files as a node finds them at its start.
+    fn started(dir: &Path) -> RootKeyFiles {
+        let path = dir.join("root.key");
+        let delivered = Delivered::beside(&path, &"us-east-1".parse().unwrap(), 1);
+        RootKeyFiles::new(FileProvider::new(path), delivered)
+    }
+
+    fn create(dir: &Path) -> RootKeys {
+        let file = FileProvider::create(dir.join("root.key"), &mut OsEntropy).unwrap();
+        file.root_keys().unwrap()
+    }
+
+    #[test]
+    fn an_enrolled_key_survives_any_number_of_deliveries_and_an_old_configured_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = create(dir.path());
+        let mut files = started(dir.path());
+        let second = fresh();
+        files.store(&second, None, &names([&first])).unwrap();
+        let mut last = fresh();
+        for _ in 0..6 {
+            last = fresh();
+            files.store(&last, None, &names([&second])).unwrap();
+        }
+        let older = fresh();
+        fs::write(files.configured.path(), older.to_clear_text()).unwrap();
+        let keys = started(dir.path())
+            .keys(&names([&first, &older]))
+            .unwrap()
+            .unwrap();
+        assert_eq!(keys.newest_alone(), last);
+        assert!(keys.find(second.newest().recipient()).is_some());
+    }
+
+    #[test]
+    fn a_key_is_sealed_for_the_present_recipients_and_a_locked_file_is_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = create(dir.path());
+        let [second, third] = [fresh(), fresh()];
+        let recipients = Recipients {
+            shares: Some(ShareCount { needed: 2, made: 2 }),
+            ..Recipients::default()
+        };
+        let (seal, shares) = Seal::new(&second, &recipients, dir.path(), &mut OsEntropy).unwrap();
+        let mut files = started(dir.path());
+        files.store(&second, Some(&seal), &names([&first])).unwrap();
+        files.store(&third, None, &names([&second])).unwrap();
+
+        let mut restarted = started(dir.path());
+        assert!(restarted.is_locked());
+        assert_eq!(restarted.clear_keys(), names([&first]));
+        for seal in [None, Some(&seal)] {
+            assert!(restarted.store(&fresh(), seal, &names([&third])).is_err());
+        }
+        let opened = restarted.opened_by(&Opener::Shares(shares)).unwrap();
+        let keys = opened.keys(&BTreeSet::new()).unwrap().unwrap();
+        assert_eq!(keys.newest_alone(), third);
+    }
+}

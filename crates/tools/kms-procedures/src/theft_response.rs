@@ -1,0 +1,461 @@
+//! Locks a thief out with one command (docs/operate/theft.md).
+//!
+//! Each step can be repeated. A journal beside the output directory says which node was stolen, so
+//! that a repetition neither reports the theft again nor removes that node's successor.
+
+mod plan;
+
+use kms_admin::{
+    access::{Access, Contact},
+    confirm::{ConfirmArgs, Cost},
+    delivery::Delivery,
+    deployment::DeploymentView,
+    node_file::Role,
+    pins::PinStore,
+};
+use kms_failover::risk::secrets::SecretKind;
+use kms_os::{error::io_error, file::read_to_string};
+use kms_state::TheftId;
+use kms_types::{NodeId, Region};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, path::PathBuf};
+
+use self::plan::CutOff;
+use crate::{
+    ChangeReport, KeyError, KitError, ProcedureError, Remainder, certificates,
+    delivery::{
+        Addressee,
+        keys::{KeyChange, KeyDelivery},
+        saved::SavedSecrets,
+    },
+    files::{self, JournalFile},
+    kit::{
+        Kit, file, public,
+        replace::{KitReplacement, carry_over},
+    },
+    membership::Membership,
+    regions::RegionChange,
+    serving::{self, leader_status},
+    thefts::{self, Exposures, Theft},
+};
+
+/// What was stolen.
+pub enum Stolen {
+    /// All files of a node.
+    Node(Region, NodeId),
+    /// The operator directory with this certificate.
+    Operator(PathBuf),
+}
+
+/// What the operator asks for.
+pub struct TheftResponse<'a> {
+    /// The deployment, as the operator has reached it so far.
+    pub access: &'a Access,
+    /// What was stolen.
+    pub stolen: Stolen,
+    /// The kit, the output directory and the confirmation of the plan.
+    pub replacement: KitReplacement<'a>,
+}
+
+/// What a run has done.
+pub struct TheftResponseReport {
+    /// The steps, and what a repetition still has to do.
+    pub change: ChangeReport,
+    /// The new kit, if there is one.
+    pub kit: Option<PathBuf>,
+    /// The new operator directory, if there is one.
+    pub operator: Option<PathBuf>,
+    /// What only the operator can replace.
+    pub secrets: Exposures,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Journal {
+    /// The name that confirms the plan.
+    stolen: String,
+    /// The node's pinned key.
+    key: Option<String>,
+    is_witness: bool,
+    /// The reports that this job has made, once it has.
+    reports: Option<BTreeSet<[u8; 16]>>,
+    is_cut_off: bool,
+}
+
+impl TheftResponse<'_> {
+    /// Shows the plan, and runs it once it is confirmed.
+    pub async fn run(&self) -> Result<TheftResponseReport, ProcedureError> {
+        let replacement = &self.replacement;
+        let access = &self.current_access()?;
+        let mut journal = self.confirmed_journal(access).await?;
+        let mut report = ChangeReport::default();
+        let new = match &self.stolen {
+            Stolen::Node(region, node) => {
+                self.cut_off(access, region, *node, &mut journal, &mut report)
+                    .await?;
+                Some(self.replace_keys(access, region, &mut report).await?)
+            }
+            Stolen::Operator(_) => {
+                self.revoke(access, &mut journal, &mut report).await?;
+                None
+            }
+        };
+        let access = &self.current_access()?;
+        if report.remainders.is_empty() {
+            let kit = new.as_ref().unwrap_or(replacement.old);
+            let ended = end_sessions(access, kit, &mut report).await.err();
+            report
+                .remainders
+                .extend(ended.map(|it| Remainder::step_failed(&it)));
+        }
+        let secrets = Exposures::recorded(access).await;
+        report
+            .remainders
+            .extend(plan::judge(&secrets, report.remainders.is_empty()));
+        Ok(TheftResponseReport {
+            change: report,
+            kit: new.map(|_| replacement.output.join(file::FILE)),
+            operator: replacement.is_begun().then(|| replacement.operator_dir()),
+            secrets,
+        })
+    }
+
+    /// A thief may have revoked the operator, so the kit makes its own until there is a new one.
+    fn current_access(&self) -> Result<Access, ProcedureError> {
+        let replacement = &self.replacement;
+        if replacement.is_begun() {
+            return Ok(Access::of_directory(&replacement.operator_dir())?);
+        }
+        let dir = self.access.folder().or(self.access.local());
+        let path = dir.ok_or(KeyError::NoOperatorDirectory)?.join("ca.pem");
+        // While a kit is replaced, the nodes have certificates from two authorities.
+        let trusted = path
+            .exists()
+            .then(|| read_to_string(&path).map_err(io_error("read", &path)));
+        let pins: PinStore = self.access.operator().pins().clone();
+        let operator = replacement
+            .old
+            .operator(&trusted.transpose()?.unwrap_or_default())?;
+        Ok(self.access.as_operator(operator.with_pins(pins)))
+    }
+
+    fn journal_file(&self) -> Result<JournalFile, ProcedureError> {
+        let output = self.replacement.output;
+        let output = std::path::absolute(output).map_err(io_error("find", output))?;
+        Ok(JournalFile(output.with_added_extension("theft")))
+    }
+
+    /// Asks once. A repetition has nothing new to confirm.
+    async fn confirmed_journal(&self, access: &Access) -> Result<Journal, ProcedureError> {
+        let KitReplacement {
+            output,
+            confirm,
+            notify,
+            ..
+        } = self.replacement;
+        let stolen = match &self.stolen {
+            Stolen::Node(region, node) => format!("{region}/{node}"),
+            Stolen::Operator(path) => format!(
+                "operator/{}",
+                &certificates::operator_in(path)?.to_string()[..8]
+            ),
+        };
+        match self.journal_file()?.read::<Journal>()? {
+            Some(journal) if journal.stolen == stolen => {
+                notify(&format!(
+                    "Continuing after the theft of {stolen}. Another theft needs another --output."
+                ));
+                return Ok(journal);
+            }
+            Some(_) => return Err(ProcedureError::OutputExists(output.to_owned())),
+            None => files::require_empty(output)?,
+        }
+        let mut journal = Journal {
+            stolen,
+            key: None,
+            is_witness: false,
+            reports: None,
+            is_cut_off: false,
+        };
+        let losses = match &self.stolen {
+            Stolen::Node(region, node) => {
+                self.replacement.check_seal()?;
+                let role = access.regions().find(|it| it.0 == region).map(|it| it.1);
+                let role =
+                    role.ok_or_else(|| ProcedureError::UnlistedRegion(region.to_string()))?;
+                journal.is_witness = role == Role::Witness;
+                // If nothing responds, the journal still notes which node it was.
+                _ = access.observe().await;
+                journal.key = pinned_key(access, region, *node);
+                self.next_step(access, region, *node, &journal)
+                    .await
+                    .losses(region, *node)
+            }
+            Stolen::Operator(_) => plan::operator_losses(),
+        };
+        confirm.of(&Cost {
+            losses,
+            name: journal.stolen.clone(),
+        })?;
+        self.journal_file()?.write(&journal)?;
+        Ok(journal)
+    }
+
+    async fn next_step(
+        &self,
+        access: &Access,
+        region: &Region,
+        node: NodeId,
+        journal: &Journal,
+    ) -> CutOff {
+        let members = access.operator().pins().get().of(region);
+        let seen = access.observe().await.unwrap_or_default();
+        let listed = seen
+            .best_view(region.as_str())
+            .map(|it| it.members.iter().map(|it| it.node).collect());
+        let members: BTreeSet<_> = listed.unwrap_or_else(|| members.into_keys().collect());
+        let is_listed = access.regions().any(|it| it.0 == region);
+        let key = pinned_key(access, region, node);
+        let is_successor = journal
+            .key
+            .as_ref()
+            .zip(key.as_ref())
+            .is_some_and(|(a, b)| a != b);
+        CutOff::new(
+            node,
+            &members,
+            journal.is_witness,
+            is_successor || !is_listed,
+        )
+    }
+
+    /// Reports the theft and removes the node. Until then it could read every new secret.
+    async fn cut_off(
+        &self,
+        access: &Access,
+        region: &Region,
+        node: NodeId,
+        journal: &mut Journal,
+        report: &mut ChangeReport,
+    ) -> Result<(), ProcedureError> {
+        let notify = self.replacement.notify;
+        if journal.is_cut_off {
+            return Ok(());
+        }
+        let step = self.next_step(access, region, node, journal).await;
+        if journal.reports.is_none() || step != CutOff::Gone {
+            let theft = match journal.is_witness {
+                true => Theft::Witness(region),
+                false => Theft::Node(region),
+            };
+            let before = thefts::ids(access).await;
+            let failure = theft.report(access, &[], notify).await;
+            let new = Vec::from_iter(thefts::ids(access).await.difference(&before).map(|it| it.0));
+            if new.is_empty() && journal.reports.is_none() {
+                let why = failure.map_or("no Region has recorded it".into(), |it| it.to_string());
+                return Err(ProcedureError::TheftUnreported(why));
+            }
+            journal.reports.get_or_insert_default().extend(new);
+            self.journal_file()?.write(journal)?;
+        }
+        let removal = match step {
+            CutOff::OnlyNode => return Err(ProcedureError::OnlyNodeStolen(region.clone())),
+            CutOff::Gone => ChangeReport::default(),
+            CutOff::RemoveNode => {
+                // A removal that costs the quorum is not in the plan.
+                let mut unconfirmed = ConfirmArgs::default();
+                unconfirmed.set_unattended();
+                Membership::new(access, Some(region))
+                    .remove(node, &unconfirmed)
+                    .await?
+            }
+            CutOff::RemoveWitness => {
+                let change = RegionChange {
+                    access,
+                    proposer: None,
+                };
+                change
+                    .remove(region, false, &ConfirmArgs::typed(region), notify)
+                    .await?
+            }
+        };
+        report.steps.extend(removal.steps);
+        // A stolen node rarely hands over its audit log, and no repetition could change that.
+        for remainder in removal.remainders {
+            notify(&format!("warning: {remainder}"));
+        }
+        let reports = journal.reports.iter().flatten().copied().map(TheftId);
+        thefts::acknowledge_removal(&self.reopened(access)?, reports.collect()).await;
+        journal.is_cut_off = true;
+        Ok(self.journal_file()?.write(journal)?)
+    }
+
+    /// A removal changes the addresses in the operator directory.
+    fn reopened(&self, access: &Access) -> Result<Access, ProcedureError> {
+        match access.folder() {
+            Some(dir) => Ok(Access::of_directory(dir)?.as_operator(access.operator().clone())),
+            None => Ok(access.clone()),
+        }
+    }
+
+    /// Rekeys the Region, rotates the exposed keys and replaces the kit, which it returns.
+    async fn replace_keys(
+        &self,
+        access: &Access,
+        region: &Region,
+        report: &mut ChangeReport,
+    ) -> Result<Kit, ProcedureError> {
+        let replacement = &self.replacement;
+        let access = &self.reopened(access)?;
+        let mut regions = serving::regions(access).await?;
+        let node = regions.values_mut().find_map(|it| it.nodes.first_mut());
+        let view =
+            DeploymentView::of(node.ok_or_else(|| ProcedureError::NotServing(region.clone()))?)
+                .await?;
+        let contacts: Vec<Contact> = view.contacts();
+        let new = replacement.successor(access, Some(view.deployment), &contacts)?;
+        let kit = if replacement.is_begun() {
+            &new
+        } else {
+            replacement.old
+        };
+        if regions.contains_key(region) {
+            let job = KeyDelivery {
+                access,
+                region: Some(region),
+                kit,
+                saved: &SavedSecrets::of(access, &new)?,
+                change: KeyChange::AfterTheft(&hex::encode(new.verifying_key().0)),
+            };
+            report.append(job.run().await?);
+        }
+        // The thief is locked out, so one step's failure need not hold up the other.
+        let exposed = Exposures::recorded(access).await;
+        for region in exposed.regions_with(&[SecretKind::KeyMaterial]) {
+            match rotate_exposed(access, kit, region).await {
+                Ok(0) => {}
+                Ok(count) => report
+                    .steps
+                    .push(format!("{count} exposed keys are rotated in {region}")),
+                Err(error) => report.remainders.push(Remainder::step_failed(&error)),
+            }
+        }
+        let retire = ConfirmArgs::typed("retire");
+        let replacement = KitReplacement {
+            confirm: &retire,
+            ..*replacement
+        };
+        let replaced = async {
+            if !replacement.is_begun() {
+                replacement.begin(access).await?;
+            }
+            replacement.finish(true).await
+        };
+        match replaced.await {
+            Ok(_) => report
+                .steps
+                .push("the old kit and its authority are retired".into()),
+            Err(error) => report.remainders.push(Remainder::step_failed(&error)),
+        }
+        Ok(new)
+    }
+
+    /// Revokes the certificate, reports the theft, and writes a new operator directory.
+    async fn revoke(
+        &self,
+        access: &Access,
+        journal: &mut Journal,
+        report: &mut ChangeReport,
+    ) -> Result<(), ProcedureError> {
+        let KitReplacement {
+            old: kit, notify, ..
+        } = self.replacement;
+        let Stolen::Operator(certificate) = &self.stolen else {
+            return Ok(());
+        };
+        let mut failures = Vec::new();
+        for (region, result) in certificates::revoke(access, certificate).await?.regions {
+            match result {
+                Ok(summary) => report.steps.push(summary),
+                Err(why) => failures.push(format!("{region}: {why}")),
+            }
+        }
+        if !self.replacement.is_begun() {
+            let view = DeploymentView::of(&mut access.leader(None).await?).await?;
+            files::create(self.replacement.output, |output| {
+                let dir = output.join("operator");
+                kit.write_operator_dir(&dir, &view.contacts())?;
+                view.registration()
+                    .iter()
+                    .try_for_each(|it| public::write(&dir, it))?;
+                carry_over(access, &dir, kit, kit)
+            })?;
+        }
+        if !failures.is_empty() {
+            return Err(KitError::NotEverywhere(failures).into());
+        }
+        if !journal.is_cut_off {
+            let failure = Theft::OperatorDirectory
+                .report(access, &[SecretKind::Operator], notify)
+                .await;
+            journal.is_cut_off = failure.is_none();
+            report.remainders.extend(failure);
+        }
+        Ok(self.journal_file()?.write(journal)?)
+    }
+}
+
+fn pinned_key(access: &Access, region: &Region, node: NodeId) -> Option<String> {
+    let pins = access.operator().pins().get().of(region);
+    pins.get(&node).map(|pin| pin.key().to_string())
+}
+
+/// Returns the number of keys that the Region has rotated.
+async fn rotate_exposed(
+    access: &Access,
+    kit: &Kit,
+    region: &Region,
+) -> Result<u64, ProcedureError> {
+    let status = leader_status(access, Some(region)).await?;
+    let leader = status.members.iter().find(|it| it.node == status.node);
+    let leader = leader.ok_or_else(|| ProcedureError::NotServing(region.clone()))?;
+    let mut leader = Addressee::connect(access, kit, region, leader).await?;
+    let mut rotated = 0;
+    let mut left = 0;
+    let mut after = None;
+    loop {
+        let reply = leader
+            .send(kit, &Delivery::RotateExposedKeys { after })
+            .await?;
+        rotated += reply.rotated;
+        left += reply.not_rotated;
+        after = reply.next.parse().ok();
+        match (after, left) {
+            (Some(_), _) => {}
+            (None, 0) => return Ok(rotated),
+            (None, count) => return Err(KeyError::NotRotated(region.clone(), count).into()),
+        }
+    }
+}
+
+/// Once no stolen credential can get new sessions, a new signing key ends those that it has got.
+async fn end_sessions(
+    access: &Access,
+    kit: &Kit,
+    report: &mut ChangeReport,
+) -> Result<(), ProcedureError> {
+    let exposed = Exposures::recorded(access).await;
+    if !exposed.are_credentials_replaced() {
+        return Ok(());
+    }
+    for region in exposed.regions_with(&[SecretKind::Sessions]) {
+        let job = KeyDelivery {
+            access,
+            region: Some(region),
+            kit,
+            saved: &SavedSecrets::of(access, kit)?,
+            change: KeyChange::SigningKey,
+        };
+        report.append(job.run().await?);
+    }
+    Ok(())
+}

@@ -1,0 +1,183 @@
+"""With the kit, a job replaces a secret in one run, without a copy, an edit or a restart."""
+
+import configparser
+import shutil
+import ssl
+
+import pytest
+
+from harness.cluster import wait_until
+from harness.deliveries import assert_decrypts, follow, key_lines, load
+from harness.production import EAST, WEST, WITNESS, Production, install, outcome, until
+
+
+@pytest.fixture
+def site(binary, tmp_path):
+    with Production(tmp_path, {EAST: 3, WEST: 1, WITNESS: 1}) as site:
+        yield site
+
+
+@pytest.fixture
+def alone(binary, tmp_path):
+    with Production(tmp_path, {EAST: 3}) as site:
+        yield site
+
+
+def configured(site):
+    return {path: path.read_bytes() for node in site.nodes for path in node.directory.iterdir() if path.is_file()}
+
+
+def rotate(site):
+    return ["root-key", "rotate", "--in", EAST, "--kit", site.kit]
+
+
+def test_routine_jobs_change_no_configured_file_and_disturb_no_client(site):
+    key = site.create_key(EAST, WEST)
+    ciphertext, before, files = site.encrypt(EAST, key), site.views(), configured(site)
+    (api,) = site.json("cert", "status", site.nodes[0].directory / "api.pem")
+    presented = ssl.get_server_certificate((site.nodes[0].host, 8101))
+    with load(site, EAST, key) as outcomes:
+        site.run(*rotate(site))
+        rotated = site.view(EAST)
+        for region in (EAST, WITNESS):
+            assert f"--confirm {region}" in site.fails("region", "rekey", region, "--kit", site.kit)
+            site.run("region", "rekey", region, "--kit", site.kit, "--confirm", region)
+        site.run("cert", "renew", "--kit", site.kit)
+        wait_until(lambda: ssl.get_server_certificate((site.nodes[0].host, 8101)) != presented, "the API certificate")
+        output = site.path("kit")
+        site.run("kit", "replace", "--kit", site.kit, "--output", output, "--confirm", "retire")
+    assert set(outcomes) == {"ok"} and configured(site) == files
+    assert site.run("region", "status", check=False).returncode, "the old operator still works"
+    follow(site, output)
+    after = site.views()
+    assert len({tuple(view["root_keys"]) for view in (before[EAST], rotated, after[EAST])}) == 3
+    assert rotated["signing_key"] == before[EAST]["signing_key"]
+    assert all(after[region]["signing_key"] != before[region]["signing_key"] for region in (EAST, WITNESS))
+    new = key_lines(site.nodes[0].directory / "delivered")
+    for path in [*(site.operator / "saved-keys").iterdir(), *site.root.rglob("data/**/*"), *site.root.glob("*.log")]:
+        content = path.read_bytes() if path.is_file() else b""
+        assert not any(line.encode() in content or bytes.fromhex(line) in content for line in new), path
+
+    site.restart(*site.nodes)
+    (renewed,) = site.json("cert", "status", next((site.nodes[0].directory / "delivered").glob("*/api.pem")))
+    assert renewed["key"] == api["key"]
+    # The operator has only the directory from `init`, and the saved keys.
+    model = shutil.copytree(site.nodes[0].directory, site.path("model"), ignore=shutil.ignore_patterns("d*"))
+    first, site.nodes[0].directory = site.nodes[0].directory, model
+    site.grow(EAST)
+    site.nodes[0].directory = first
+    assert_decrypts(site, ciphertext, *site.of(EAST, WEST))
+    wait_until(lambda: not site.alarms(), "no alarm")
+
+
+def test_a_seal_retires_the_clear_key_and_later_keys_need_no_shares(alone):
+    site, shares = alone, alone.path("shares")
+    ciphertext, clear = site.encrypt(EAST, site.create_key(EAST)), key_lines(site.output)
+    seal = ["root-key", "seal", "--in", EAST, "--kit", site.kit, "--new-shares", "2/3", "--output", shares]
+    site.run(*seal)
+    sealed, written = site.view(EAST)["root_keys"], {path: path.read_text() for path in shares.glob("*.share")}
+    site.run(*seal)
+    assert site.view(EAST)["root_keys"] == sealed and all(path.read_text() == text for path, text in written.items())
+    site.run(*rotate(site))
+    assert key_lines(site.output) == clear and not site.alarms()
+
+    node = site.nodes[2]
+    node.kill()
+    site.start(node, wait=False)
+    wait_until(lambda: "root-key unlock" in site.alarms(), "the node is locked")
+    before = site.view(EAST)["root_keys"]
+    assert f"node 3 of {EAST}" in site.fails(*rotate(site)) and site.view(EAST)["root_keys"] == before
+    unlock = ["root-key", "unlock", "--in", EAST, "--share", shares / "1.share", "--share", shares / "3.share"]
+    site.run(*unlock)
+    site.run(*rotate(site))
+    site.run("kit", "unpack", "--kit", site.kit, "--output", unpacked := site.path("unpacked"))
+    site.kill(EAST)
+    # The saved file is all that the nodes need.
+    for node in site.nodes:
+        shutil.rmtree(node.directory / "delivered")
+        install(unpacked / EAST / "root.key", node.directory)
+    assert (node.directory / "root.key").read_text().startswith("meridian-sealed")
+    site.start(*site.nodes, wait=False, flags=["--root-key-passphrase-file", site.path("none")])
+    site.run(*unlock)
+    assert_decrypts(site, ciphertext, *site.nodes)
+
+
+def test_a_key_that_was_sealed_by_hand_is_an_alarm_until_it_is_retired(alone):
+    site = alone
+    file = shutil.copy(site.nodes[0].directory / "root.key", site.root)
+    site.run("root-key", "seal", "--file", file, "--new-passphrase-file", site.passphrase)
+    for node in site.nodes[:2]:
+        install(site.root / "root.key", node.directory)
+    site.restart(*site.nodes[:2])
+    assert "node 3 has it in clear" in site.fails("status") and "stored in clear before" in site.alarms()
+    assert "node 3 has the root key in clear" in site.fails(*rotate(site))
+    install(site.root / "root.key", site.nodes[2].directory)
+    site.restart(site.nodes[2])
+    site.run(*rotate(site))
+    wait_until(lambda: not site.alarms(), "no alarm")
+
+
+def test_a_node_that_cannot_store_files_gets_them_from_the_operator(alone):
+    site, node = alone, alone.nodes[1]
+    (node.directory / "delivered").touch()
+    before = site.view(EAST)["root_keys"]
+    assert "cannot keep files" in site.fails(*rotate(site))
+    assert site.view(EAST)["root_keys"] == before and not list(site.output.glob("*/delivered/*"))
+    output = site.path("kit")
+    replace = ["kit", "replace", "--kit", site.kit, "--output", output, "--confirm", "retire"]
+    said = site.fails(*replace)
+    assert node.address in said and site.nodes[0].address not in said
+    for file in (output / node.directory.name).iterdir():
+        install(file, node.directory)
+    site.run(*replace)
+
+
+def test_files_that_are_copied_after_a_delivery_lead_again(alone):
+    site = alone
+    ciphertext = site.encrypt(EAST, site.create_key(EAST))
+    site.run("region", "rekey", EAST, "--kit", site.kit, "--confirm", EAST)
+    site.run("kit", "unpack", "--kit", site.kit, "--output", unpacked := site.path("unpacked"))
+    rekey = ["region", "rekey", EAST, "--files", unpacked / EAST, "--confirm", EAST]
+    site.fails(*rekey)
+    for node in site.nodes:
+        for name in ("root.key", "signing.key"):
+            install(unpacked / EAST / name, node.directory)
+    site.run(*rekey)
+    site.restart(*site.nodes)
+    assert_decrypts(site, ciphertext, *site.nodes)
+    site.run(*rotate(site))
+    wait_until(lambda: not site.alarms(), "no alarm")
+
+
+def test_another_deployments_kit_delivers_nothing(alone, tmp_path_factory):
+    other = Production(tmp_path_factory.mktemp("other"), {EAST: 1})
+    for job in (["root-key", "rotate"], ["cert", "renew"]):
+        assert "another deployment" in alone.fails(*job, "--kit", other.kit)
+    assert not list(alone.output.glob("*/delivered"))
+
+
+def test_a_root_secret_is_replaced_without_an_edit(site):
+    name, old = site.root_key
+    replace = ["secrets", "--replace", name, "--kit", site.kit]
+    assert "no root or service" in site.fails("secrets", "--replace", "AKIANONE", "--kit", site.kit)
+    assert f"--confirm {name}" in site.fails(*replace) and outcome(site.kms(EAST).list_keys) == "ok"
+    site.run(*replace, "--confirm", name)
+    profiles = configparser.ConfigParser()
+    profiles.read(site.operator / "credentials")
+    site.root_key = tuple(profiles["default"].values())
+    site.restart(site.nodes[0])
+    site.grow(EAST)
+    for node in site.of(EAST, WEST):
+        until("ok", site.kms(node).list_keys)
+        until("InvalidSignatureException", site.kms(node, (name, old)).list_keys)
+    site.create_user(EAST)
+    assert not site.alarms()
+
+
+def test_a_surviving_disk_is_recovered_with_its_delivered_keys(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        ciphertext = site.encrypt(EAST, site.create_key(EAST))
+        site.run("region", "rekey", EAST, "--kit", site.kit, "--confirm", EAST)
+        site.kill(EAST)
+        site.recover(EAST, flags=["--disk", site.nodes[0].directory])
+        assert_decrypts(site, ciphertext, *site.nodes)
