@@ -167,6 +167,7 @@ PARTS = {
     "chaos-joins": ["chaos/test_joins.py"],
     "chaos-fallible-operator": ["chaos/test_fallible_operator.py", "-n4"],
     "chaos-access-jobs": ["chaos/test_access_jobs.py", "-n3"],
+    "chaos-deliveries": ["chaos/test_interrupted_deliveries.py", "-n3"],
     "chaos-soak": ["chaos/test_soak.py", "-s"],
 }
 OUTSIDE_PARTS = without([word for words in PARTS.values() for word in words] + FIRST_COMMAND + MANY_REGIONS)

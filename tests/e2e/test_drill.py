@@ -88,6 +88,13 @@ def test_rotations_complete_while_regions_are_cut_off(cluster, tmp_path):
 
 
 @pytest.mark.slow
+def test_a_stolen_node_is_locked_out_under_load(binary, tmp_path):
+    report = drill(tmp_path / "store", "stolen-node", "--quick")
+    assert held(report, "no key encrypts with stolen material") and held(report, "no node accepts the old authority")
+    assert held(report, "opens every ciphertext by itself") and report["counts"]["failed_operations"] == 0
+
+
+@pytest.mark.slow
 def test_node_is_replaced_and_the_new_one_is_one_of_the_cluster(binary, tmp_path):
     data = tmp_path / "cluster"
     report = drill(tmp_path / "store", "node-replace", "--quick", "--data-dir", data, "--keep")

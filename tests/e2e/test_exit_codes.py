@@ -37,7 +37,7 @@ CHANGES = """
     region accept-iam-loss, region acknowledge, region add, region evict, region failback, region found, region invite,
     region isolate, region link, region prepare, region promote, region readmit, region recovery-key, region rekey,
     region remove, region renew, region return, region upgrade, region withdraw, restore, root-key retire,
-    root-key rotate, root-key seal, root-key unlock, twin calls, twin read, twin up
+    root-key rotate, root-key seal, root-key unlock, theft, twin calls, twin read, twin up
 """
 # Servers, experiments, helper processes, and commands that print what the program or one file has.
 NEITHER = """
@@ -45,6 +45,7 @@ NEITHER = """
     drill clock-jump, drill key-stop, drill leader-loss, drill list, drill majority-lost, drill node-replace,
     drill partition, drill primary-failover, drill region-loss, drill region-return, drill restore,
     drill rolling-restart, drill rotation-under-fault, drill run, drill show, drill split-promotion,
+    drill stolen-node,
     drill unsafe-promotion, kubernetes-plugin, local clean-up, local emulate, local env, local hosts, local supervise,
     man, pkcs11-module, rehearsal-cleaner, server, test, test-helper enter, test-helper watchdog, twin policy,
     twin sample, version

@@ -284,68 +284,88 @@ def test_each_loss_is_recovered_and_the_kit_is_replaced(shell):
     shell.replace("kit operator", "kit operator --peer 127.5.0.11:9101")
     shell.paste_through("kit operator")
     shell.export(MERIDIAN_OPERATOR=shell.cwd / "new-operator")
-    shell.paste_through("kit replace", code=1)
-    shell.run("cp -r replacement/*-node-* recovered-all")
     assert "is retired" in shell.paste_rest()
 
 
-# The rekey comes first, because it needs the unsealed file.
-ROOT_KEY_SECTIONS = ["After a machine is stolen", "Rotate the root key", "Rotate the domain key"]
-ROOT_KEY_SECTIONS += ["Seal the root key", "Seal the root key with HSMs"]
-
-
-@runs(*(f"{ROOT_KEYS}#{name}" for name in ROOT_KEY_SECTIONS), blocks=6)
+@runs(f"{ROOT_KEYS}#Replace keys", f"{ROOT_KEYS}#Seal the root key", f"{ROOT_KEYS}#Seal the root key with HSMs", blocks=4)
 def test_root_keys_are_replaced_and_sealed(shell):
     tokens = Tokens(shell.home)
     shell.export(SOFTHSM2_CONF=tokens.configuration, SECOND_PIN=PIN)
-    site = Deployment.generate(shell, {US: 2}).found()
+    site = Deployment.generate(shell, {US: 1}).found()
     ciphertext = site.encrypt(site.create_key())
     node = site.directory(US)
+    shell.run("cp authority/recovery.kit .")
 
-    def restart_with(root_key):
+    def restart():
         site.stop(US)
-        shell.run(f"cp {root_key} {node}/root.key")
         site.start(US)
 
     def assert_serves():
         site.wait_ready(US)
         assert site.decrypts(ciphertext)
 
-    shell.run(f"mkdir {US} && cp {node}/root.key {node}/signing.key {US}")
-    shell.paste_through("region rekey", code=1)
-    shell.run(f"cp {US}/*.key {node}")
-    # The node reads its key files once a second.
-    shell.paste_until_success("region rekey")
-    shell.run(f"cp {US}/root.key .")
-    shell.paste_through("root-key rotate")
-    shell.run(f"cp root.key {node}")
-    shell.paste_until_success("root-key retire")
-    shell.paste_through("domain-key rotate")
-    assert_serves()
-
-    # The three ways to seal are alternatives, so each starts from the unsealed file.
-    shell.run("cp root.key unsealed.key")
+    shell.paste_through("region rekey")
+    # The two ways to seal are alternatives, and so are those to unlock.
+    seal, seal_shares, unlock, unlock_shares, seal_tokens = shell.pending
+    shell.pending[:] = seal, unlock, seal_shares, unlock_shares, seal_tokens
     passphrase = "a long passphrase for a test"
     shell.paste_through("root-key seal", typed=f"{passphrase}\n{passphrase}")
-    shell.run("mv root.key passphrase.key && cp unsealed.key root.key")
-    shell.paste_through("--new-shares")
-    for name, share in zip(("ann", "bob", "eve"), (shell.cwd / "shares").iterdir(), strict=False):
-        share.rename(shell.cwd / f"{name}.share")
-    for root_key, typed in (("passphrase.key", passphrase), ("root.key", "")):
-        restart_with(root_key)
-        assert not site.decrypts(ciphertext)
-        shell.paste_through("root-key unlock", typed=typed)
-        assert_serves()
+    restart()
+    assert not site.decrypts(ciphertext)
+    shell.paste_through("root-key unlock", typed=passphrase)
+    assert_serves()
 
+    shell.paste_through("--new-shares")
+    for name, share in zip(("ann", "bob", "eve"), (shell.cwd / "shares").glob("*.share"), strict=False):
+        share.rename(shell.cwd / f"{name}.share")
     for label in ("first", "second"):
         tokens.add(label)
     site.append(US, 1, pages.example(ROOT_KEYS, "toml"))
     shell.write(node / "first.pin", PIN)
-    shell.run(f"cp {node}/meridian.toml {node}/first.pin . && cp unsealed.key root.key")
-    shell.paste_rest()
-    shell.run("cmp root.key unsealed.key", code=1)
-    restart_with("root.key")
+    restart()
+    assert not site.decrypts(ciphertext)
+    shell.paste_through("root-key unlock")
     assert_serves()
+
+    shell.run(f"cp {node}/meridian.toml {node}/first.pin .")
+    shell.paste_rest()
+    shell.run(f"meridian root-key rotate --in {US} --kit recovery.kit")
+    restart()
+    assert_serves()
+
+
+@runs(f"{ROOT_KEYS}#Copy the files yourself", blocks=2)
+def test_key_files_are_copied_by_hand(shell):
+    site = Deployment.generate(shell, {US: 1}).found()
+    ciphertext, node = site.encrypt(site.create_key()), site.directory(US)
+    passphrase = "a long passphrase for a test"
+    shell.run(f"cp {node}/root.key .")
+    shell.paste_through("root-key seal", typed=f"{passphrase}\n{passphrase}")
+    shell.paste_through("root-key rotate", typed=passphrase)
+    shell.write(shell.cwd / "passphrase", passphrase)
+    shell.run(f"cp root.key {node} && meridian root-key unlock --passphrase-file passphrase")
+    shell.paste_through("root-key retire", typed=passphrase)
+    shell.run(f"mkdir {US} && cp root.key {node}/signing.key {US}")
+    shell.paste_through("region rekey", code=1, typed=passphrase)
+    shell.run(f"cp {US}/*.key {node}")
+    shell.paste_through("region rekey", typed=passphrase)
+    assert site.decrypts(ciphertext)
+
+
+@runs("docs/operate/theft.md", blocks=2)
+def test_a_thief_is_locked_out(shell):
+    site = Deployment.generate(shell, {US: 3}).found()
+    ciphertext = site.encrypt(site.create_key())
+    shell.run("cp authority/recovery.kit .")
+    site.lose_disk(US, 2)
+    shell.paste_through("meridian theft", typed=f"{US}/2")
+    assert site.decrypts(ciphertext)
+    name = re.search(r"AKIA\w+", shell.run("cat operator/credentials"))[0]
+    shell.export(MERIDIAN_OPERATOR=shell.cwd / "after-theft/operator", ROOT_KEY_ID=name)
+    shell.run("cp after-theft/recovery.kit .")
+    shell.paste_through("meridian secrets", code=1)
+    shell.paste_through("--replace", typed=name)
+    assert name not in shell.paste_rest()
 
 
 @runs("docs/operate/hsms.md", blocks=1)

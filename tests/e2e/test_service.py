@@ -85,6 +85,22 @@ def test_a_restore_typed_by_hand_writes_where_the_unit_reads(binary, tmp_path):
         service.assert_decrypts(ciphertext)
 
 
+def test_the_unit_keeps_a_delivered_key_and_the_rest_stays_read_only(binary, tmp_path):
+    service = Service(tmp_path, "127.0.145.21")
+    service.use_unit(UNIT)
+    assert "-/etc/meridian/delivered" in UNIT.read_text()
+    rotate = ["root-key", "rotate", "--kit", service.machines.output / "authority/recovery.kit"]
+    with service.running():
+        ciphertext = service.encrypt()
+        assert "Read-only file system" in service.machines.operator(*rotate, check=False).stderr
+    (service.configuration / "delivered").mkdir()
+    service.volume("/etc/meridian/delivered")
+    with service.running():
+        service.machines.operator(*rotate)
+    with service.running():
+        service.assert_decrypts(ciphertext)
+
+
 def test_a_root_key_may_be_readable_by_its_group_only_if_root_provides_it(binary, tmp_path):
     service = Service(tmp_path, "127.0.145.3")
     service.use_unit(UNIT)

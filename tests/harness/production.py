@@ -395,7 +395,7 @@ class Production:
     def replace_authority(self, register_between: bool = False, flags: Sequence[str] = ()) -> str:
         output = self.path("authority")
         command = ["kit", "replace", "--kit", self.kit, "--output", output, *flags]
-        assert re.search("Copy the files|--confirm retire", said := self.fails(*command)), said
+        assert "Copy the files" in (said := self.fails(*command)), said
         if register_between:
             self.run("kit", "register", "--kit", output / "recovery.kit")
         for node in self.nodes:

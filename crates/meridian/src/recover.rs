@@ -12,7 +12,7 @@ use kms_admin::{
     pins::PinStore,
 };
 use kms_os::{say, system::now, table::escape_text, verdict::Checks};
-use kms_procedures::kit::Kit;
+use kms_procedures::{delivery::saved::SavedSecrets, kit::Kit};
 use kms_recovery::{
     RecoveryError,
     audit_import::AuditImport,
@@ -32,7 +32,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{failure::Failure, migrate, operate::audit::print_import, server};
+use crate::{cert::offline_trust, failure::Failure, migrate, operate::audit::print_import, server};
 
 /// Marks an output directory whose nodes have run, and so must not be installed again.
 const VERIFIED: &str = "verified";
@@ -115,6 +115,10 @@ async fn finish(
     dir: &Path,
     journal: &Journal,
 ) -> Result<(), Failure> {
+    // `node prepare` needs the keys that were delivered to the surviving Regions.
+    if let Some(earlier) = offline_trust().operator_dir {
+        SavedSecrets::copy(kit, &earlier, &dir.join("operator"))?;
+    }
     kms_os::say_err!(
         "Copy each directory to its host, and run `meridian server --config DIR/meridian.toml`:"
     );

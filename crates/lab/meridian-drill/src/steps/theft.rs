@@ -47,7 +47,7 @@ impl Context<'_> {
         Remainder::conclude(&report.change.remainders).map_err(|error| refused(&error))?;
 
         // It trusts the new certificates, so that only the nodes can refuse.
-        let new = read_to_string(&dir.ca()).map_err(io_error("read", &dir.ca()))?;
+        let new = read_to_string(&dir.ca()).map_err(|error| refused(&error))?;
         let thief = old.operator(&new).map_err(|error| refused(&error))?;
         let mut accepting =
             Vec::from_iter(access.region_contacts().into_iter().flat_map(|it| it.nodes));

@@ -75,7 +75,7 @@ impl SealStatus {
             .find(|it| seen.clear.contains(it))?;
         (seen.is_sealed == Some(true)).then(|| {
             format!(
-                "root key {exposed} was stored in clear before it was sealed, so copies from that \
+                "root key {exposed} has a seal, but was stored in clear before. Copies from that \
                  time open the Region: run `meridian root-key rotate`"
             )
         })

@@ -78,30 +78,30 @@ pub const INVENTORY: [SecretEntry; 15] = [
         name: "signing-key",
         exposed_by: &[Node],
         allows: "Sign as the Region, and issue sessions",
-        replacement: "Run `meridian region rekey REGION --files DIR`.",
+        replacement: "Run `meridian region rekey REGION` with `--kit` or `--files`.",
     },
     SecretEntry {
         kind: SecretKind::RootKey,
         name: "root-key",
         exposed_by: &[Node],
         allows: "Open the Region's disks",
-        replacement: "Run `meridian region rekey REGION --files DIR`.",
+        replacement: "Run `meridian region rekey REGION` with `--kit` or `--files`.",
     },
     SecretEntry {
         kind: SecretKind::DomainKey,
         name: "domain-key",
         exposed_by: &[Kit, Node],
         allows: "Unwrap the Region's key material",
-        replacement: "Run `meridian region rekey REGION --files DIR`.",
+        replacement: "Run `meridian region rekey REGION` with `--kit` or `--files`.",
     },
     SecretEntry {
         kind: SecretKind::Credential,
         name: "credential",
         exposed_by: &[Kit, Node, OperatorDirectory],
         allows: "Call the API as a root or a service",
-        replacement: "Set a new `secret_access_key` in `meridian.toml` on every node of the \
-            identity home, remove it in other Regions, and restart those nodes one at a \
-            time. Update `operator/credentials` and your clients.",
+        replacement: "Run `meridian secrets --replace ID --kit KIT`, and update your clients. Or \
+            set a new `secret_access_key` in `meridian.toml` on every node of the identity home, \
+            remove it in other Regions, and restart those nodes one at a time.",
     },
     SecretEntry {
         kind: SecretKind::AccessKey,
@@ -150,8 +150,8 @@ pub const INVENTORY: [SecretEntry; 15] = [
         name: "sessions",
         exposed_by: &[Kit, Node, OperatorDirectory],
         allows: "Use sessions from stolen credentials",
-        replacement: "Once the credentials and access keys are replaced, rekey every Region again. \
-            An earlier rekey does not count.",
+        replacement: "Once the credentials and access keys are replaced, repeat `meridian theft`, \
+            or rekey every Region again. An earlier rekey does not count.",
     },
     SecretEntry {
         kind: SecretKind::External,

@@ -95,6 +95,15 @@ impl SavedSecrets {
         Ok(names.iter().flat_map(|name| name.parse()).collect())
     }
 
+    /// Gives another operator directory of the same kit the saved keys, if it has none.
+    pub fn copy(kit: &Kit, from: &Path, to: &Path) -> Result<(), ProcedureError> {
+        let to = Self::open(to, kit)?;
+        match to.names()?.is_empty() {
+            true => to.adopt(&Self::open(from, kit)?, true),
+            false => Ok(()),
+        }
+    }
+
     /// Encrypts what an `earlier` kit has saved for this one. An unfinished job is not carried
     /// over, because that kit may be stolen.
     pub(crate) fn adopt(&self, earlier: &Self, is_same_kit: bool) -> Result<(), ProcedureError> {

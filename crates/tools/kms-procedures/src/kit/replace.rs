@@ -139,12 +139,21 @@ impl KitReplacement<'_> {
             } else {
                 RELOAD_WAIT
             };
-            self.await_nodes(&access, &mut leaders, &new, wait).await?;
             let loss = "every operator certificate of the old authority stops working".to_owned();
-            self.confirm.of(&Cost {
+            let confirmed = self.confirm.of(&Cost {
                 losses: vec![loss],
                 name: "retire".into(),
-            })?;
+            });
+            let files = NodeFiles {
+                access: &access,
+                new: &new,
+                old_pem,
+                output: self.output,
+                // The old operators do not trust a node that has its new certificate.
+                may_deliver: confirmed.is_ok(),
+            };
+            await_nodes(&files, &mut leaders, wait).await?;
+            confirmed?;
         }
         let root = self.plan(&new)?.retiring_others(root, now());
         public::write(&operator, &leaders.deliver(&root, &new).await?)?;
@@ -254,42 +263,33 @@ impl KitReplacement<'_> {
         let new = new.filter(|new| new.other_seeds.first() == Some(&self.old.backup_seed));
         new.ok_or_else(|| ProcedureError::OutputExists(self.output.to_owned()))
     }
+}
 
-    async fn await_nodes(
-        &self,
-        access: &Access,
-        leaders: &mut AllLeaders,
-        new: &Kit,
-        wait: Duration,
-    ) -> Result<(), ProcedureError> {
-        let files = NodeFiles {
-            access,
-            new,
-            old_pem: self.old.authority.certificate_pem(),
-            output: self.output,
-        };
-        let began = Instant::now();
-        loop {
-            let mut missing = Vec::new();
-            let mut has_failed = false;
-            for RegionLeader { client, view } in &mut leaders.0 {
-                let members = client.status(Default::default()).await?.members;
-                let results = files.serve(&view.region, &members).await;
-                has_failed |= results.iter().any(Result::is_err);
-                for (member, lines) in members.iter().zip(results) {
-                    let name = files::node_name(&view.region, member.node);
-                    missing.extend(
-                        lines.unwrap_or_else(|it| vec![format!("{name}: {}", explain(&it))]),
-                    );
-                }
+async fn await_nodes(
+    files: &NodeFiles<'_>,
+    leaders: &mut AllLeaders,
+    wait: Duration,
+) -> Result<(), ProcedureError> {
+    let began = Instant::now();
+    loop {
+        let mut missing = Vec::new();
+        let mut has_failed = false;
+        for RegionLeader { client, view } in &mut leaders.0 {
+            let members = client.status(Default::default()).await?.members;
+            let results = files.serve(&view.region, &members).await;
+            has_failed |= results.iter().any(Result::is_err);
+            for (member, lines) in members.iter().zip(results) {
+                let name = files::node_name(&view.region, member.node);
+                missing
+                    .extend(lines.unwrap_or_else(|it| vec![format!("{name}: {}", explain(&it))]));
             }
-            if missing.is_empty() {
-                return Ok(());
-            } else if began.elapsed() >= wait && (!has_failed || began.elapsed() >= TRUST_WAIT) {
-                return Err(KitError::CertificatesNotInstalled(missing).into());
-            }
-            sleep(RELOAD_PAUSE).await;
         }
+        if missing.is_empty() {
+            return Ok(());
+        } else if began.elapsed() >= wait && (!has_failed || began.elapsed() >= TRUST_WAIT) {
+            return Err(KitError::CertificatesNotInstalled(missing).into());
+        }
+        sleep(RELOAD_PAUSE).await;
     }
 }
 

@@ -27,6 +27,7 @@ pub(super) struct NodeFiles<'a> {
     pub(super) new: &'a Kit,
     pub(super) old_pem: &'a str,
     pub(super) output: &'a Path,
+    pub(super) may_deliver: bool,
 }
 
 /// A member that has not stored the new authority could never again catch up from peers that have
@@ -47,7 +48,7 @@ impl NodeFiles<'_> {
     ) -> Vec<Result<Vec<String>, ProcedureError>> {
         let all = |step| join_all(members.iter().map(move |it| self.missing(region, it, step)));
         let results = all(DeliveryStep::Authorities).await;
-        match results.iter().all(Result::is_ok) {
+        match self.may_deliver && results.iter().all(Result::is_ok) {
             true => all(DeliveryStep::Certificates).await,
             false => results,
         }
@@ -85,10 +86,8 @@ impl NodeFiles<'_> {
             Some(kms_crypto::sha256(&[&content]))
         };
         let mut lacking = files_to_copy(|setting| reply.tls_files.get(setting), digest);
-        if !lacking.is_empty()
-            && reply.delivery_obstacle.is_empty()
-            && !reply.delivery_challenge.is_empty()
-        {
+        let can_store = reply.delivery_obstacle.is_empty() && !reply.delivery_challenge.is_empty();
+        if can_store && self.may_deliver && !lacking.is_empty() {
             self.deliver(&dir, region, member, step).await?;
             return Ok(Vec::new());
         }
@@ -100,7 +99,10 @@ impl NodeFiles<'_> {
                 error";
             lacking.push(why.into());
         }
-        let heading = format!("{} to {}", dir.display(), member.cluster);
+        let mut heading = format!("{} to {}", dir.display(), member.cluster);
+        if can_store && !self.may_deliver {
+            heading += " (--confirm retire delivers them)";
+        }
         let lines = lacking.iter().map(|line| format!("  {line}"));
         Ok([heading].into_iter().chain(lines).collect())
     }
