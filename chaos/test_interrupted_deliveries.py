@@ -42,6 +42,7 @@ class Job:
         self.user = site.create_user(EAST)[1]
         self.ciphertext, self.before = site.encrypt(EAST, site.create_key(EAST)), site.view(EAST)
         self.clear = key_lines(site.output)
+        site.wait_for_backups()
         if name == "theft":
             steal(site, site.nodes[2])
 

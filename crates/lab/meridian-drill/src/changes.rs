@@ -371,6 +371,14 @@ impl Changes {
         result.map(|_| ())
     }
 
+    /// Notes that an operator's job may have rotated the key once.
+    pub fn may_have_rotated(&self, key: &str) {
+        let number = self.number(key, Property::Rotations).to_string();
+        self.book()
+            .ledger
+            .record(rotations(key), number, Outcome::Unknown);
+    }
+
     fn give_up(&self, key: &str) {
         let mut book = self.book();
         book.in_progress.remove(key);

@@ -41,6 +41,9 @@ impl Context<'_> {
         let access = self.environment.access()?;
         let report = respond(&access, &old, dir, stolen).await;
         let report = report.map_err(|error| refused(&error))?;
+        for key in self.keys.all() {
+            self.changes.may_have_rotated(&key.id);
+        }
         for step in &report.change.steps {
             self.observer.event(step.clone());
         }
