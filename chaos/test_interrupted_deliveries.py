@@ -115,5 +115,6 @@ def test_every_node_restarts_a_backup_recovers_and_a_repetition_finishes(binary,
             rehearse = ["recover", site.backups, "--rehearse", "--kit", kits[-1]]
             site.run(*rehearse)
             if point.killed:
-                site.run(*job.words)
+                repeated = site.run(*job.words, check=False)
+                assert repeated.returncode == 0 or "has sealed the Region" in repeated.stderr, repeated.stderr
             job.assert_finished()

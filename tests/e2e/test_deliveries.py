@@ -76,7 +76,7 @@ def test_a_seal_retires_the_clear_key_and_later_keys_need_no_shares(alone):
     seal = ["root-key", "seal", "--in", EAST, "--kit", site.kit, "--new-shares", "2/3", "--output", shares]
     site.run(*seal)
     sealed, written = site.view(EAST)["root_keys"], {path: path.read_text() for path in shares.glob("*.share")}
-    site.run(*seal)
+    assert "keep them" in site.fails(*seal)
     assert site.view(EAST)["root_keys"] == sealed and all(path.read_text() == text for path, text in written.items())
     site.run(*rotate(site))
     assert key_lines(site.output) == clear and not site.alarms()
@@ -110,7 +110,7 @@ def test_a_key_that_was_sealed_by_hand_is_an_alarm_until_it_is_retired(alone):
         install(site.root / "root.key", node.directory)
     site.restart(*site.nodes[:2])
     assert "node 3 has it in clear" in site.fails("status") and "stored in clear before" in site.alarms()
-    assert "node 3 has the root key in clear" in site.fails(*rotate(site))
+    assert f"node 3 of {EAST}: it has the root key in clear" in site.fails(*rotate(site))
     install(site.root / "root.key", site.nodes[2].directory)
     site.restart(site.nodes[2])
     site.run(*rotate(site))
@@ -147,6 +147,32 @@ def test_files_that_are_copied_after_a_delivery_lead_again(alone):
     assert_decrypts(site, ciphertext, *site.nodes)
     site.run(*rotate(site))
     wait_until(lambda: not site.alarms(), "no alarm")
+
+
+def test_a_copied_file_without_a_key_in_use_is_ignored_with_an_alarm(site):
+    (node,), outdated = site.of(WEST), site.path("outdated")
+    outdated.mkdir()
+    shutil.copy(node.directory / "root.key", outdated)
+    site.run("root-key", "rotate", "--in", WEST, "--kit", site.kit)
+    before = site.view(WEST)["root_keys"]
+    site.run("root-key", "seal", "--file", outdated / "root.key", "--new-passphrase-file", site.passphrase)
+    install(outdated / "root.key", node.directory)
+    assert "ignores it" in site.fails("root-key", "unlock", "--in", WEST, "--passphrase-file", site.passphrase)
+    install(site.nodes[0].directory / "root.key", node.directory)
+    site.restart(node)
+    assert "ignores it" in site.alarms() and site.view(WEST)["root_keys"] == before
+    assert site.view(WEST)["own_root_key"] in before
+
+
+def test_a_new_node_gets_no_clear_key_after_a_seal_by_hand(alone):
+    site = alone
+    site.run(*rotate(site))
+    site.run("kit", "unpack", "--kit", site.kit, "--output", unpacked := site.path("unpacked"))
+    site.run("root-key", "seal", "--file", unpacked / EAST / "root.key", "--new-passphrase-file", site.passphrase)
+    for node in site.nodes:
+        install(unpacked / EAST / "root.key", node.directory)
+    site.restart(*site.nodes)
+    assert (site.grow(EAST).directory / "root.key").read_text().startswith("meridian-sealed")
 
 
 def test_another_deployments_kit_delivers_nothing(alone, tmp_path_factory):

@@ -1,13 +1,15 @@
 """After `meridian theft`, nothing that was stolen works, apart from what the command lists."""
 
 import configparser
+import itertools
 import json
+import shutil
 
 import pytest
 
 from harness.cluster import wait_until
 from harness.deliveries import assert_decrypts, follow, key_lines, steal
-from harness.production import EAST, WEST, WITNESS, Production, outcome, until
+from harness.production import EAST, WEST, WITNESS, Production, install, outcome, until
 
 FOR_THE_OPERATOR = {
     "credential", "access-key", "sessions", "api-certificate", "external-credentials", "old-data", "thief-changes"
@@ -107,6 +109,27 @@ def test_a_majority_is_enough_and_a_repetition_serves_the_others(binary, tmp_pat
         assert site.view(EAST)["root_keys"] == rekeyed["root_keys"]
         site.restart(late)
         assert_decrypts(site, ciphertext, *site.nodes)
+
+
+def test_with_read_only_files_the_operator_copies_them_and_the_command_does_the_rest(binary, tmp_path):
+    with Production(tmp_path, {EAST: 3}) as site:
+        key = site.create_key(EAST)
+        before = material(site, EAST, key)
+        for node in site.nodes:
+            (node.directory / "delivered").touch()
+        command, output = theft(site, steal(site, site.nodes[2]))
+        assert "cannot keep files" in site.fails(*command) and len(site.view(EAST)["members"]) == 2
+        copies = shutil.copytree(site.nodes[0].directory, site.path("copies"), ignore=shutil.ignore_patterns("d*"))
+        rekey = ["region", "rekey", EAST, "--files", copies, "--confirm", EAST]
+        site.fails(*rekey)
+        for node, name in itertools.product(site.nodes, ("root.key", "signing.key")):
+            install(copies / name, node.directory)
+        site.run(*rekey)
+        assert "Copy the files" in site.fails(*command) and material(site, EAST, key) != before
+        for node in site.nodes:
+            for file in (output / node.directory.name).iterdir():
+                install(file, node.directory)
+        assert "issuer" not in listed(site.json(*command))
 
 
 def test_a_routine_job_gives_a_reported_thief_nothing(site):

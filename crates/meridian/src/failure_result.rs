@@ -282,6 +282,7 @@ fn procedure(error: &ProcedureError) -> ErrorClass {
         | E::HomeSilent
         | E::TheftUnreported(_)
         | E::OnlyNodeStolen(_)
+        | E::StolenNodeStays(_)
         | E::TwoHomes(..)
         | E::RenewsHome { .. }
         | E::PromotionUnderAwsRules
@@ -340,9 +341,10 @@ fn key(error: &KeyError) -> ErrorClass {
         | E::NoSigningKey(_)
         | E::NotDelivered(_)
         | E::Obstacle(_)
+        | E::SealedForShares(_)
         | E::Locked
         | E::NotSaved
-        | E::PartlySealed(_)
+        | E::PartlySealed
         | E::Witness(_)
         | E::ThiefMayBeMember(_)
         | E::NoCredential(_)

@@ -23,8 +23,8 @@ pub(crate) const EXAMPLES: &str = "Examples:
   meridian theft --certificate ann.pem --kit recovery.kit --output after-theft
 
 Repeat the same command after an interruption, and after you have replaced the credentials that it
-lists. If the nodes' files are read-only, it stops after the removal: go on with `meridian region
-rekey --files`.";
+lists. If the nodes' files are read-only, it stops after the removal: run `meridian region rekey
+--files`, and repeat it.";
 
 #[derive(Debug, Args)]
 pub(crate) struct TheftArgs {

@@ -69,6 +69,11 @@ pub enum ProcedureError {
     )]
     OnlyNodeStolen(Region),
     #[error(
+        "other members still count node {0}, so no secret was sent. Keep it from reaching them and \
+         this machine, and repeat the command"
+    )]
+    StolenNodeStays(NodeId),
+    #[error(
         "both {0} and {1} take themselves for the identity home. Restore the links between the \
          Regions, and repeat the command"
     )]

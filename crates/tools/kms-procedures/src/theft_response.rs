@@ -207,12 +207,16 @@ impl TheftResponse<'_> {
         node: NodeId,
         journal: &Journal,
     ) -> CutOff {
-        let members = access.operator().pins().get().of(region);
-        let seen = access.observe().await.unwrap_or_default();
+        let mut seen = access.observe().await.unwrap_or_default();
+        // The stolen node may say anything.
+        seen.views
+            .retain(|it| it.region != region.as_str() || it.node != node);
+        let pinned = access.operator().pins().get().of(region).into_keys();
         let listed = seen
             .best_view(region.as_str())
-            .map(|it| it.members.iter().map(|it| it.node).collect());
-        let members: BTreeSet<_> = listed.unwrap_or_else(|| members.into_keys().collect());
+            .into_iter()
+            .flat_map(|it| &it.members);
+        let members = BTreeSet::from_iter(listed.map(|it| it.node).chain(pinned));
         let is_listed = access.regions().any(|it| it.0 == region);
         let key = pinned_key(access, region, node);
         let is_successor = journal
@@ -238,10 +242,11 @@ impl TheftResponse<'_> {
         report: &mut ChangeReport,
     ) -> Result<(), ProcedureError> {
         let notify = self.replacement.notify;
-        if journal.is_cut_off {
+        let step = self.next_step(access, region, node, journal).await;
+        // Without its key, the node cannot be told from a successor with its number.
+        if journal.is_cut_off && (step == CutOff::Gone || journal.key.is_none()) {
             return Ok(());
         }
-        let step = self.next_step(access, region, node, journal).await;
         if journal.reports.is_none() || step != CutOff::Gone {
             let theft = match journal.is_witness {
                 true => Theft::Witness(region),
@@ -278,13 +283,20 @@ impl TheftResponse<'_> {
                     .await?
             }
         };
+        // It may have posed as the leader, and only claimed to be removed.
+        let access = &self.reopened(access)?;
+        if self.next_step(access, region, node, journal).await != CutOff::Gone
+            || removal.remainders.contains(&Remainder::RoleOvertaken(node))
+        {
+            return Err(ProcedureError::StolenNodeStays(node));
+        }
         report.steps.extend(removal.steps);
         // A stolen node rarely hands over its audit log, and no repetition could change that.
         for remainder in removal.remainders {
             notify(&format!("warning: {remainder}"));
         }
         let reports = journal.reports.iter().flatten().copied().map(TheftId);
-        thefts::acknowledge_removal(&self.reopened(access)?, reports.collect()).await;
+        thefts::acknowledge_removal(access, reports.collect()).await;
         journal.is_cut_off = true;
         Ok(self.journal_file()?.write(journal)?)
     }
@@ -326,7 +338,21 @@ impl TheftResponse<'_> {
                 saved: &SavedSecrets::of(access, &new)?,
                 change: KeyChange::AfterTheft(&hex::encode(new.verifying_key().0)),
             };
-            report.append(job.run().await?);
+            match job.run().await {
+                Ok(done) => report.append(done),
+                Err(error) => {
+                    // Where nodes cannot store keys, the operator may have copied new ones.
+                    let exposed = Exposures::recorded(access).await;
+                    let is_rekeyed = exposed.unchecked.is_empty()
+                        && !exposed.lists_signing_key_of(region)
+                        && !exposed.lists_keys_of(region);
+                    if !(is_rekeyed
+                        && matches!(error, ProcedureError::Key(KeyError::NotDelivered(_))))
+                    {
+                        return Err(error);
+                    }
+                }
+            }
         }
         // The thief is locked out, so one step's failure need not hold up the other.
         let exposed = Exposures::recorded(access).await;
@@ -345,10 +371,11 @@ impl TheftResponse<'_> {
             ..*replacement
         };
         let replaced = async {
-            if !replacement.is_begun() {
+            let is_first_run = !replacement.is_begun();
+            if is_first_run {
                 replacement.begin(access).await?;
             }
-            replacement.finish(true).await
+            replacement.finish(is_first_run).await
         };
         match replaced.await {
             Ok(_) => report

@@ -178,12 +178,15 @@ impl Admin {
     async fn rotate_exposed(&self, after: Option<KeyId>) -> Reply<pb::DeliverReply> {
         // Material from the tick of the lockout would count as exposed.
         let is_safe = |state: &State| {
-            let mut times = state
-                .thefts()
-                .map(|(id, report)| lockout_time(state, id, report));
-            times.all(|time| time.is_some_and(|time| time < state.calendar_time()))
+            let newest = state.thefts().max_by_key(|(_, report)| report.at);
+            let time = newest.and_then(|(id, report)| lockout_time(state, id, report));
+            time.is_some_and(|time| time < state.calendar_time())
         };
-        drop(self.group.wait_until(is_safe, LOCKOUT_WAIT).await);
+        if self.group.wait_until(is_safe, LOCKOUT_WAIT).await.is_err() {
+            let region = &self.config.region;
+            let why = format!("`{region}` has not learned yet that the thief is locked out");
+            return Err(AdminError::Unavailable(why));
+        }
         let state = self.group.applied().state.clone();
         let keys = aside(move || {
             let keys = keys_to_rotate(&state, after).take(KEYS_PER_DELIVERY);
@@ -214,8 +217,12 @@ impl Admin {
                 let is_rotated =
                     |it: &State| it.key(id).is_some_and(|it| it.current != key.current);
                 let wait = deadline.saturating_duration_since(Instant::now());
-                return self.change(command).await.is_ok()
-                    && self.group.wait_until(is_rotated, wait).await.is_ok();
+                match self.change(command).await {
+                    Ok(()) => return self.group.wait_until(is_rotated, wait).await.is_ok(),
+                    // A client's change of the key came first.
+                    Err(AdminError::Refused(_)) => {}
+                    Err(_) => break,
+                }
             }
             sleep(ROTATION_PAUSE).await;
         }

@@ -17,6 +17,8 @@ pub struct RootKeyFiles {
     pub(super) configured: FileProvider,
     delivered: FileProvider,
     dir: Delivered,
+    /// The configured file was written last, but only the delivered one opens the Region.
+    is_configured_ignored: bool,
 }
 
 impl RootKeyFiles {
@@ -61,16 +63,50 @@ impl RootKeyFiles {
             configured,
             delivered,
             dir,
+            is_configured_ignored: false,
         }
     }
 
     fn in_order(&self) -> Vec<&FileProvider> {
-        let paths = self.dir.both(ROOT_KEY, self.configured.path()).into_iter();
+        let mut paths = self.dir.both(ROOT_KEY, self.configured.path());
+        paths.sort_by_key(|path| self.is_configured_ignored && path == self.configured.path());
         let file = |path| match path == self.configured.path() {
             true => &self.configured,
             false => &self.delivered,
         };
-        paths.map(file).collect()
+        paths.into_iter().map(file).collect()
+    }
+
+    /// Lets the delivered file lead if the other has only retired keys, or another Region's. The
+    /// node would otherwise enroll a foreign key, or take the seal of a useless file for its own.
+    pub(crate) fn follow(&mut self, enrolled: &BTreeSet<RecipientId>) {
+        let paths = self.dir.both(ROOT_KEY, self.configured.path());
+        let is_useless = |keys: RootKeys| enrolled.iter().all(|it| keys.find(*it).is_none());
+        self.is_configured_ignored = matches!(&paths[..], [first, _] if first == self.configured.path())
+            && !enrolled.is_empty()
+            && self.configured.root_keys().is_ok_and(is_useless);
+    }
+
+    pub(super) fn alarm(&self) -> Option<String> {
+        self.is_configured_ignored.then(|| {
+            format!(
+                "`{}` has no key that the Region uses, so the node ignores it and any new seal. Its \
+                 key is in `{}`: start from that file, or pass --kit",
+                self.configured.path().display(),
+                self.delivered.path().display()
+            )
+        })
+    }
+
+    /// Returns the first file that is sealed for a token, or else the one that leads.
+    pub(super) fn for_token(&self, label: &str) -> &FileProvider {
+        let has_token = |file: &&FileProvider| {
+            file.tokens()
+                .is_ok_and(|all| all.iter().any(|it| it.token == label))
+        };
+        let leading = self.leading();
+        let other = self.in_order().into_iter().find(has_token);
+        other.filter(|_| self.is_locked()).unwrap_or(leading)
     }
 
     fn sealed(&self) -> Vec<&FileProvider> {
@@ -100,10 +136,7 @@ impl RootKeyFiles {
     }
 
     /// Returns the keys of the files that are open, or `None` if there are none.
-    pub(crate) fn keys(
-        &self,
-        retired: &BTreeSet<RecipientId>,
-    ) -> Result<Option<RootKeys>, RootKeyError> {
+    pub(crate) fn keys(&self) -> Result<Option<RootKeys>, RootKeyError> {
         let mut open = Vec::new();
         for (position, file) in self.in_order().into_iter().enumerate() {
             match file.root_keys() {
@@ -114,7 +147,6 @@ impl RootKeyFiles {
                 Err(_) => {}
             }
         }
-        open.sort_by_key(|keys| retired.contains(&keys.newest().recipient()));
         Ok(distinct(open.iter().flat_map(RootKeys::iter), usize::MAX))
     }
 
@@ -144,7 +176,7 @@ impl RootKeyFiles {
         seal: Option<&Seal>,
         enrolled: &BTreeSet<RecipientId>,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        let held = self.keys(&BTreeSet::new())?;
+        let held = self.keys()?;
         let known = new.iter().chain(held.iter().flat_map(RootKeys::iter));
         let needed = Vec::from_iter(known.filter(|key| enrolled.contains(&key.recipient())));
         // The file that is replaced may be sealed, and have the only key that opens the Region.
@@ -157,6 +189,7 @@ impl RootKeyFiles {
         self.delivered =
             self.leading()
                 .write_to(self.delivered.path(), &keys, seal, &mut OsEntropy)?;
+        self.is_configured_ignored = false;
         Ok(self.dir.prefer(ROOT_KEY, self.configured.path())?)
     }
 }
@@ -208,10 +241,12 @@ mod tests {
         }
         let older = fresh();
         fs::write(files.configured.path(), older.to_clear_text()).unwrap();
-        let keys = started(dir.path())
-            .keys(&names([&first, &older]))
-            .unwrap()
-            .unwrap();
+        let mut restarted = started(dir.path());
+        restarted.follow(&names([&older]));
+        assert!(restarted.alarm().is_none());
+        restarted.follow(&names([&second]));
+        assert!(restarted.alarm().is_some());
+        let keys = restarted.keys().unwrap().unwrap();
         assert_eq!(keys.newest_alone(), last);
         assert!(keys.find(second.newest().recipient()).is_some());
     }
@@ -237,7 +272,7 @@ mod tests {
             assert!(restarted.store(&fresh(), seal, &names([&third])).is_err());
         }
         let opened = restarted.opened_by(&Opener::Shares(shares)).unwrap();
-        let keys = opened.keys(&BTreeSet::new()).unwrap().unwrap();
+        let keys = opened.keys().unwrap().unwrap();
         assert_eq!(keys.newest_alone(), third);
     }
 }

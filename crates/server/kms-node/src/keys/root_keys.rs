@@ -45,8 +45,8 @@ impl KeyFiles {
         Some(self.root_key.as_ref()?.read().clone())
     }
 
-    pub(crate) fn file(&self) -> Option<FileProvider> {
-        Some(self.files()?.leading().clone())
+    pub(crate) fn file_for_token(&self, label: &str) -> Option<FileProvider> {
+        Some(self.files()?.for_token(label).clone())
     }
 
     /// Somebody opens the root key file of this node.
@@ -58,6 +58,9 @@ impl KeyFiles {
         let was_locked = self.keyring.root_keys().is_none();
         self.replace_files(opened);
         self.read_root_keys().await?;
+        if let Some(ignored) = self.files().and_then(|it| it.alarm()) {
+            return Err(ignored);
+        }
         let state = &self.group.applied().state;
         let keys = self.keyring.root_keys().filter(|_| !self.seal.is_locked());
         let keys = keys.ok_or("this opens only the earlier root key file, not the newest one")?;
@@ -127,6 +130,9 @@ impl KeyFiles {
 
     /// What an operator has to know of the root key, if anything.
     pub(crate) fn alarm(&self, state: &State, config: &NodeConfig) -> Option<String> {
+        if let Some(ignored) = self.files().and_then(|it| it.alarm()) {
+            return Some(ignored);
+        }
         if !self.keyring.opens(state) && self.seal.is_locked() {
             return Some(SEALED_ALARM.into());
         }
@@ -152,14 +158,14 @@ impl KeyFiles {
         let signing_key = self.signing_key.configured.clone();
         let mut files = FileChanges::of(root_key.into_iter().chain([signing_key]));
         let mut refused = None;
-        let mut retirements = 0;
+        let mut enrolled = None;
         loop {
             next_round(LOOK_EVERY).await;
             let turn = self.turn.lock().await;
-            // A retirement may let the other file lead.
-            let retired = self.group.applied().state.retired_root_keys().len();
-            let has_retired = std::mem::replace(&mut retirements, retired) != retired;
-            if files.look() || has_retired || self.unusable.are_unusable() {
+            // The keys in use decide which file leads.
+            let now = Some(self.group.applied().state.root_keys());
+            let are_others = std::mem::replace(&mut enrolled, now) != enrolled;
+            if files.look() || are_others || self.unusable.are_unusable() {
                 // Both files, also if one is refused.
                 let root_key = self.read_root_keys().await;
                 let signing_key = self.read_signing_keys().await;
@@ -203,16 +209,19 @@ impl KeyFiles {
     }
 
     async fn read_root_keys(&self) -> Result<(), String> {
-        let Some(files) = self.files() else {
+        let Some(mut files) = self.files() else {
             return Ok(());
         };
-        let retired = self.group.applied().state.retired_root_keys().clone();
+        let enrolled = self.group.applied().state.root_keys();
         let seal = self.seal.clone();
-        let reading = aside(move || {
+        let (keys, files) = aside(move || {
+            files.follow(&enrolled);
             seal.note(&files);
-            files.keys(&retired).map_err(|error| error.to_string())
-        });
-        let keys = reading.await.map_err(|error| {
+            Ok((files.keys(), files))
+        })
+        .await?;
+        self.replace_files(files);
+        let keys = keys.map_err(|error| {
             format!("cannot reload the root key, so the previous one stays in use: {error}")
         })?;
         let Some(keys) = keys else {

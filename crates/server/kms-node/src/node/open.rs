@@ -75,10 +75,9 @@ impl Node {
         disturbances: Disturbances,
     ) -> Result<(Self, Inlets), NodeError> {
         // What the operator gave: keys, certificates, ports.
-        let root_key = RootKeyFiles::open(&config)?;
-        let root_keys = |retired: &_| root_key.as_ref().map_or(Ok(None), |it| it.keys(retired));
+        let mut root_key = RootKeyFiles::open(&config)?;
         // An unusable file is refused before anything is written.
-        root_keys(&Default::default())?;
+        root_key.as_ref().map(RootKeyFiles::keys).transpose()?;
         let signing_key = SigningKeyFiles::of(&config);
         let signing = Arc::new(signing_key.read()?);
         let tls_files = config.delivered.tls_files(&config.tls);
@@ -182,7 +181,10 @@ impl Node {
             traced,
             region_messages,
         };
-        let roots = root_keys(&state.retired_root_keys())?;
+        root_key
+            .iter_mut()
+            .for_each(|it| it.follow(&state.root_keys()));
+        let roots = root_key.as_ref().map_or(Ok(None), RootKeyFiles::keys)?;
         let keyring = Arc::new(RegionKeyRing::new(roots, signing.clone()));
         let key_files = KeyFiles {
             group: group.clone(),

@@ -93,8 +93,12 @@ impl KeyDelivery<'_> {
         for node in nodes.extract_if(.., |it| it.status.needs_unlock) {
             failures.push(failure(&before, node.status.node, &KeyError::Locked));
         }
+        let clear =
+            change.unsealed_to_skip(&before, &Vec::from_iter(nodes.iter().map(|it| &it.status)));
+        for node in nodes.extract_if(.., |it| clear.contains(&it.status.node)) {
+            failures.push(failure(&before, node.status.node, &KeyError::PartlySealed));
+        }
         self.check_served(&before, &nodes, &failures)?;
-        change.check_seals(&Vec::from_iter(nodes.iter().map(|it| &it.status)))?;
 
         let mut keys = self.saved.of_region(&region)?;
         self.prepare(&mut keys, &before, &region)?;
@@ -104,6 +108,8 @@ impl KeyDelivery<'_> {
         let mut report = ChangeReport::default();
         if let Some(run) = keys.run.take_if(|run| run.name == change.name()) {
             report.steps = self.switch(&region, &before, &run, &keys).await?;
+            keys.finished
+                .retain(|name| run.seal.is_none() || !name.starts_with("seal "));
             keys.finished.insert(run.name);
             keys.root_keys
                 .truncate(if run.has_root_key { 1 } else { usize::MAX });
@@ -140,10 +146,14 @@ impl KeyDelivery<'_> {
         let pins = self.access.operator().pins().get().of(region);
         let members = BTreeSet::from_iter(pins.values().map(|it| it.key().to_string()));
         let output = change.share_directory();
-        let has_shares = output.is_some_and(|dir| files::require_empty(dir).is_err());
-        let is_once = has_shares || change.is_after_theft();
+        let is_once = change.is_after_theft();
         if KeyPlan::new(keys, &change.name(), is_once, &members, status) == KeyPlan::NewKeys {
-            output.into_iter().try_for_each(files::require_empty)?;
+            if let Some(dir) = output.filter(|dir| files::require_empty(dir).is_err()) {
+                return Err(match keys.finished.contains(&change.name()) {
+                    true => KeyError::SealedForShares(dir.to_owned()).into(),
+                    false => ProcedureError::OutputExists(dir.to_owned()),
+                });
+            }
             keys.keep_used(status);
             let mut run = KeyRun::new(change, members, status);
             if run.has_root_key {

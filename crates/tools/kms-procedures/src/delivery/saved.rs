@@ -186,7 +186,11 @@ impl RegionKeys {
         };
         let mut root_keys = self.root_keys.iter();
         let root_key = root_keys.find(|key| {
-            key.sealed.as_ref().is_none_or(|text| !text.is_empty())
+            // The operator may have sealed the file by hand since.
+            let may_be_clear = region.is_none_or(|it| it.is_root_key_sealed != Some(true));
+            key.sealed
+                .as_ref()
+                .map_or(may_be_clear, |text| !text.is_empty())
                 && region.is_none_or(|it| it.root_keys.contains(&root_name(&key.key)))
         });
         match root_key.map(|it| (&it.key, &it.sealed)) {

@@ -1,7 +1,7 @@
 //! Errors of the procedures that create and replace a Region's keys.
 
 use kms_os::table::indented_lines as lines;
-use kms_types::{NodeId, Region};
+use kms_types::Region;
 use std::path::PathBuf;
 
 /// Why keys were not created or replaced.
@@ -71,6 +71,12 @@ pub enum KeyError {
         lines(.0)
     )]
     NotDelivered(Vec<String>),
+    #[error(
+        "an earlier run has sealed the Region for the shares in `{}`: keep them. For new shares, \
+         choose another --output",
+        .0.display()
+    )]
+    SealedForShares(PathBuf),
     #[error("{0}")]
     Obstacle(String),
     #[error("it is locked: run `meridian root-key unlock`")]
@@ -78,9 +84,10 @@ pub enum KeyError {
     #[error("it lacks keys that are not saved here: run `meridian region rekey --kit`")]
     NotSaved,
     #[error(
-        "node {0} has the root key in clear, and others sealed: run `meridian root-key seal --kit`"
+        "it has the root key in clear, unlike its peers: run `meridian root-key seal --kit`, or give \
+         it their file"
     )]
-    PartlySealed(NodeId),
+    PartlySealed,
     #[error("`{0}` is a witness, which has no root key")]
     Witness(Region),
     #[error(

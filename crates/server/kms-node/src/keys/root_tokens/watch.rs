@@ -121,7 +121,10 @@ impl RootTokens {
         scope: &str,
         session: &mut Option<Arc<Session>>,
     ) -> Result<(), TokenError> {
-        let file = self.files.file().ok_or(TokenError::KeyNotFound)?;
+        let file = self
+            .files
+            .file_for_token(&token.label)
+            .ok_or(TokenError::KeyNotFound)?;
         let secret = secret_for(&file, token)?;
         let pins = token.pins().map_err(TokenError::Module)?.into_iter();
         let pins: Vec<Pin> = pins.map(|pin| Pin::Configured(pin, scope.into())).collect();

@@ -1,16 +1,14 @@
 //! Decides, without I/O, whether a job makes new keys or goes on with saved ones.
 
-use kms_admin::admin_messages::NodeStatus;
+use kms_admin::{admin_messages::NodeStatus, delivery::are_enough};
 use kms_rootkey::Seal;
+use kms_types::NodeId;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, path::Path};
 use zeroize::Zeroizing;
 
 use super::KeyChange;
-use crate::{
-    KeyError,
-    delivery::saved::{RegionKeys, root_name, signing_name},
-};
+use crate::delivery::saved::{RegionKeys, root_name, signing_name};
 
 /// A job that has saved new keys.
 #[derive(Serialize, Deserialize)]
@@ -132,28 +130,40 @@ impl<'a> KeyChange<'a> {
         }
     }
 
-    /// A node whose file is in clear would store the new key in clear. After a theft, that is the
-    /// lesser risk.
-    pub(super) fn check_seals(self, nodes: &[&NodeStatus]) -> Result<(), KeyError> {
+    /// Returns the nodes of a sealed Region that would store the new key in clear. That is better
+    /// only than to leave a stolen key in use.
+    pub(super) fn unsealed_to_skip(
+        self,
+        leader: &NodeStatus,
+        nodes: &[&NodeStatus],
+    ) -> Vec<NodeId> {
         let with_seal = |it| {
-            nodes
+            let nodes = nodes
                 .iter()
-                .find(|node| node.is_root_key_sealed == Some(it))
+                .filter(|node| node.is_root_key_sealed == Some(it));
+            Vec::from_iter(nodes.map(|node| node.node))
         };
-        match (self, with_seal(false).zip(with_seal(true))) {
-            (Self::RootKey | Self::Rekey, Some((clear, _))) => {
-                Err(KeyError::PartlySealed(clear.node))
+        let sealed = with_seal(true);
+        let skips = match self {
+            Self::Seal { .. } | Self::SigningKey => false,
+            Self::RootKey | Self::Rekey => !sealed.is_empty(),
+            Self::AfterTheft(_) => {
+                sealed.contains(&leader.node)
+                    && are_enough(&leader.members, true, |it| sealed.contains(&it))
             }
-            _ => Ok(()),
-        }
+        };
+        if skips { with_seal(false) } else { Vec::new() }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::delivery::saved::SavedRootKey;
-    use kms_admin::delivery::{Delivery, KeyBytes};
+    use crate::{KeyError, delivery::saved::SavedRootKey};
+    use kms_admin::{
+        admin_messages::Member,
+        delivery::{Delivery, KeyBytes},
+    };
     use std::assert_matches;
 
     fn key(byte: u8) -> KeyBytes {
@@ -257,18 +267,32 @@ mod tests {
     }
 
     #[test]
-    fn a_routine_job_writes_no_key_in_clear_for_a_sealed_region() {
-        let node = |it| NodeStatus {
-            is_root_key_sealed: Some(it),
+    fn a_sealed_region_stores_a_key_in_clear_only_if_a_theft_leaves_no_choice() {
+        let leader = NodeStatus {
+            node: 1,
+            members: Vec::from_iter((1..=3).map(|node| Member {
+                node,
+                voter: true,
+                ..Member::default()
+            })),
             ..NodeStatus::default()
         };
-        let [clear, sealed] = [false, true].map(node);
-        assert!(KeyChange::RootKey.check_seals(&[&clear, &sealed]).is_err());
-        assert!(KeyChange::Rekey.check_seals(&[&sealed, &sealed]).is_ok());
-        assert!(
-            KeyChange::AfterTheft("t")
-                .check_seals(&[&clear, &sealed])
-                .is_ok()
-        );
+        for (seals, routine, theft) in [
+            ([false, false, false], vec![], vec![]),
+            ([true, true, false], vec![3], vec![3]),
+            ([true, false, false], vec![2, 3], vec![]),
+            ([false, true, true], vec![1], vec![]),
+        ] {
+            let status = |(node, it)| NodeStatus {
+                node,
+                is_root_key_sealed: Some(it),
+                ..NodeStatus::default()
+            };
+            let nodes = Vec::from_iter((1..).zip(seals).map(status));
+            let skipped =
+                |change: KeyChange<'_>| change.unsealed_to_skip(&leader, &Vec::from_iter(&nodes));
+            assert_eq!(skipped(KeyChange::Rekey), routine);
+            assert_eq!(skipped(KeyChange::AfterTheft("t")), theft);
+        }
     }
 }
