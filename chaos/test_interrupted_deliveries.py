@@ -87,7 +87,8 @@ class Job:
             assert len(after["root_keys"]) == 1 and after["root_keys"] != self.before["root_keys"]
         if self.name in ("passphrase", "shares", "token"):
             assert key_lines(site.root) == self.clear
-        assert all("stolen secrets" in alarm for alarm in after["alarms"]), after["alarms"]
+        # A backup has failed if the leader was locked.
+        wait_until(lambda: all("stolen secrets" in it for it in site.view(EAST)["alarms"]), "no other alarm")
 
 
 def decrypts(kms, ciphertext):
@@ -103,7 +104,9 @@ def test_every_node_restarts_a_backup_recovers_and_a_repetition_finishes(binary,
     # Most writes to a socket only ask for a status, so only some are points of their own.
     points = [number for number, it in enumerate(whole.operations, 1) if it.name == "rename" or number % 23 == 0]
     if not settings.FULL:
-        points = random.Random(settings.SEED).sample(points, SAMPLES)
+        # The last two writes of a theft's journal follow its report and its removal.
+        journal = [number for number in points if whole.operations[number - 1].path.endswith(".theft")]
+        points = sorted({*random.Random(settings.SEED).sample(points, SAMPLES), *journal[-2:]})
     for number in points:
         with contextlib.ExitStack() as stack:
             job = Job(tmp_path / str(number), name, stack)

@@ -287,7 +287,10 @@ def test_each_loss_is_recovered_and_the_kit_is_replaced(shell):
     assert "is retired" in shell.paste_rest()
 
 
-@runs(f"{ROOT_KEYS}#Replace keys", f"{ROOT_KEYS}#Seal the root key", f"{ROOT_KEYS}#Seal the root key with HSMs", blocks=4)
+ROOT_KEY_SECTIONS = ["Replace keys", "Seal the root key", "Seal the root key with HSMs"]
+
+
+@runs(*(f"{ROOT_KEYS}#{name}" for name in ROOT_KEY_SECTIONS), blocks=4)
 def test_root_keys_are_replaced_and_sealed(shell):
     tokens = Tokens(shell.home)
     shell.export(SOFTHSM2_CONF=tokens.configuration, SECOND_PIN=PIN)

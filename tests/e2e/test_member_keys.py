@@ -212,3 +212,18 @@ def test_the_new_kit_pins_nodes_that_still_have_the_old_authoritys_certificates(
     pin = ["node", "pin", "--in", EAST, "--kit", new / "recovery.kit"]
     assert site.run(*pin, operator=new / "operator").stdout.endswith("are pinned.\n")
     assert "certificate" in site.fails(*pin, operator=outdated)
+
+
+def test_a_stolen_node_at_a_members_address_gets_nothing_from_the_theft_command(binary, tmp_path):
+    with Production(tmp_path, {EAST: 5}) as site:
+        stolen, node, output = site.nodes.pop(), site.nodes[3], site.path("after")
+        stolen.kill()
+        theft = ["theft", "--node", 5, "--in", EAST, "--kit", site.kit, "--output", output, "--confirm", f"{EAST}/5"]
+        for files in ([stolen.directory / "node.pem", stolen.directory / "node.key"], forge(site, node)):
+            with impostor(node, files) as received:
+                assert f"node 4 of {EAST}" in site.fails(*theft)
+            assert received and not any(received)
+        site.start(node, wait=False)
+        site.operator = output / "operator"
+        wait_until(lambda: "Its root key file is outdated" in site.alarms(), "the node has caught up")
+        site.run(*theft)

@@ -70,7 +70,7 @@ def test_one_command_locks_out_a_stolen_node_and_its_repetition_ends_the_session
     assert site.run("region", "status", check=False).returncode, "the old operator still works"
     follow(site, output)
     assert [key for key, old in before.items() if material(site, *key) == old] == [elsewhere]
-    newest = [next(node.directory.glob(f"delivered/*/{name}")) for node in site.of(EAST) for name in ("root.key", "signing.key")]
+    newest = [*site.output.glob("*/delivered/*/root.key"), *site.output.glob("*/delivered/*/signing.key")]
     newest = {next(line for line in path.read_text().split() if len(line) == 64) for path in newest}
     assert len(newest) == 2 and not newest & key_lines(stolen.directory)
     assert outcome(site.kms(stolen).decrypt, CiphertextBlob=site.encrypt(*keys[0])) != "ok"

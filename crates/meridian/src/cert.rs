@@ -6,17 +6,15 @@ use kms_pki::authority::{Authority, Issued, PkiError, hosts::HostAuthority};
 use kms_procedures::{
     certificates::{self, CertificateSummary},
     delivery,
-    kit::trust::OfflineTrust,
 };
 use kms_types::{NodeId, Region, Timestamp};
-use meridian_local::commands::flags::OPERATOR_VARIABLE;
 use serde_json::json;
 use std::{net::IpAddr, path::PathBuf};
 
 use crate::{
     failure::Failure,
-    kit::file::DeliveryArgs,
-    operate::{notify, print_steps, target::Target},
+    kit::file::{DeliveryArgs, offline_trust},
+    operate::{print_steps, target::Target},
 };
 
 /// Commands of `meridian cert`.
@@ -250,13 +248,6 @@ pub async fn run(command: &CertCommand) -> Result<(), Failure> {
             print(args.json, &args.certificates)
         }
         CertCommand::Status(args) => status(args),
-    }
-}
-
-pub(crate) fn offline_trust() -> OfflineTrust {
-    OfflineTrust {
-        operator_dir: std::env::var_os(OPERATOR_VARIABLE).map(PathBuf::from),
-        notify,
     }
 }
 

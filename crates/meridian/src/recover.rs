@@ -32,7 +32,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{cert::offline_trust, failure::Failure, migrate, operate::audit::print_import, server};
+use crate::{
+    failure::Failure, kit::file::offline_trust, migrate, operate::audit::print_import, server,
+};
 
 /// Marks an output directory whose nodes have run, and so must not be installed again.
 const VERIFIED: &str = "verified";
@@ -116,8 +118,16 @@ async fn finish(
     journal: &Journal,
 ) -> Result<(), Failure> {
     // `node prepare` needs the keys that were delivered to the surviving Regions.
-    if let Some(earlier) = offline_trust().operator_dir {
-        SavedSecrets::copy(kit, &earlier, &dir.join("operator"))?;
+    let is_kept = |region: &str| {
+        journal
+            .nodes()
+            .all(|it| !it.0.starts_with(&format!("{region}-node-")))
+    };
+    if let Some(earlier) = offline_trust().operator_dir
+        && let Err(error) = SavedSecrets::copy(kit, &earlier, &dir.join("operator"), is_kept)
+    {
+        let why = kms_os::error::explain(&error);
+        kms_os::say_err!("warning: the saved keys are not carried over: {why}");
     }
     kms_os::say_err!(
         "Copy each directory to its host, and run `meridian server --config DIR/meridian.toml`:"

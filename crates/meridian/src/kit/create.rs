@@ -9,7 +9,7 @@ use serde_json::json;
 use std::path::PathBuf;
 
 use super::file::SealKitArgs;
-use crate::{cert::offline_trust, failure::Failure, restore::LOCAL_ALTERNATIVES};
+use crate::{failure::Failure, kit::file::offline_trust, restore::LOCAL_ALTERNATIVES};
 
 /// Flags of `kit create`.
 #[derive(Debug, Args)]

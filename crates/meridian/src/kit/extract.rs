@@ -8,7 +8,7 @@ use serde_json::json;
 use std::path::PathBuf;
 
 use super::file::KitArgs;
-use crate::{cert::offline_trust, failure::Failure};
+use crate::{failure::Failure, kit::file::offline_trust};
 
 /// Flags of `kit unpack`.
 #[derive(Debug, Args)]

@@ -4,13 +4,13 @@ use clap::Args;
 use kms_crypto::ShareCount;
 use kms_procedures::{
     KeyError, KitError, ProcedureError,
-    kit::{Kit, file::KitSeal},
+    kit::{Kit, file::KitSeal, trust::OfflineTrust},
 };
 use kms_rootkey::Opener;
+use meridian_local::commands::flags::OPERATOR_VARIABLE;
 use std::path::{Path, PathBuf};
 
 use crate::{
-    cert::offline_trust,
     failure::Failure,
     opener::{read_opener, read_passphrase, share_count},
 };
@@ -93,6 +93,13 @@ impl SealKitArgs {
         };
         seal.check()?;
         Ok(seal)
+    }
+}
+
+pub(crate) fn offline_trust() -> OfflineTrust {
+    OfflineTrust {
+        operator_dir: std::env::var_os(OPERATOR_VARIABLE).map(PathBuf::from),
+        notify: |notice| kms_os::say_err!("{notice}"),
     }
 }
 

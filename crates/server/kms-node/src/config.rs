@@ -6,6 +6,7 @@ mod archive;
 mod backup;
 mod check;
 mod date;
+pub mod delivered;
 pub mod invitation;
 mod key_stores;
 mod oidc;
@@ -70,7 +71,7 @@ pub struct NodeConfig {
     pub kit_registration: Option<kms_state::SignedOrder>,
     /// Where the node keeps what the kit delivers, beside the configuration.
     #[serde(skip)]
-    pub delivered: crate::keys::delivered::Delivered,
+    pub delivered: delivered::Delivered,
     /// The settings and accounts that backups carry for `meridian recover`.
     #[serde(skip)]
     pub profile: Option<ProfileSource>,

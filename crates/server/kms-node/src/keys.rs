@@ -4,7 +4,6 @@ pub(crate) mod access_keys;
 pub(crate) mod certificates;
 pub(crate) mod configured_secrets;
 pub(crate) mod credentials;
-pub mod delivered;
 pub(crate) mod domain_keys;
 pub(crate) mod exposures;
 pub(crate) mod key_stores;

@@ -37,6 +37,9 @@ use crate::{KitError, ProcedureError};
 /// A request with this many secrets is handled well within its time limit.
 const SECRETS_PER_REQUEST: usize = 100;
 
+/// In an unpacked kit: the authority under which earlier backups and audit records are signed.
+const PREDECESSOR: &str = "previous-ca.pem";
+
 /// The seed of a private key.
 pub type Seed = Zeroizing<[u8; 32]>;
 /// An access key id and its secret.
@@ -240,6 +243,9 @@ impl Kit {
         secret_dir(dir)?;
         self.authority.write(dir)?;
         self.api_authority.write(dir)?;
+        if let Some(pem) = &self.predecessor {
+            write_private(&dir.join(PREDECESSOR), pem.as_bytes())?;
+        }
         let others = (1..)
             .zip(&self.other_seeds)
             .map(|(n, it): (u32, _)| (format!("earlier-{n}.key"), it));

@@ -76,8 +76,9 @@ struct Journal {
     /// The node's pinned key.
     key: Option<String>,
     is_witness: bool,
-    /// The reports that this job has made, once it has.
-    reports: Option<BTreeSet<[u8; 16]>>,
+    /// The reports that this job may have made.
+    reports: BTreeSet<TheftId>,
+    is_reported: bool,
     is_cut_off: bool,
 }
 
@@ -173,7 +174,8 @@ impl TheftResponse<'_> {
             stolen,
             key: None,
             is_witness: false,
-            reports: None,
+            reports: BTreeSet::new(),
+            is_reported: false,
             is_cut_off: false,
         };
         let losses = match &self.stolen {
@@ -247,19 +249,17 @@ impl TheftResponse<'_> {
         if journal.is_cut_off && (step == CutOff::Gone || journal.key.is_none()) {
             return Ok(());
         }
-        if journal.reports.is_none() || step != CutOff::Gone {
+        if !journal.is_reported || step != CutOff::Gone {
             let theft = match journal.is_witness {
                 true => Theft::Witness(region),
                 false => Theft::Node(region),
             };
-            let before = thefts::ids(access).await;
-            let failure = theft.report(access, &[], notify).await;
-            let new = Vec::from_iter(thefts::ids(access).await.difference(&before).map(|it| it.0));
-            if new.is_empty() && journal.reports.is_none() {
-                let why = failure.map_or("no Region has recorded it".into(), |it| it.to_string());
-                return Err(ProcedureError::TheftUnreported(why));
-            }
-            journal.reports.get_or_insert_default().extend(new);
+            let note = |id| {
+                journal.reports.insert(id);
+                Ok(self.journal_file()?.write(journal)?)
+            };
+            thefts::report_noted(access, theft, note).await?;
+            journal.is_reported = true;
             self.journal_file()?.write(journal)?;
         }
         let removal = match step {
@@ -295,9 +295,7 @@ impl TheftResponse<'_> {
         for remainder in removal.remainders {
             notify(&format!("warning: {remainder}"));
         }
-        let reports = journal.reports.iter().flatten().copied().map(TheftId);
-        thefts::acknowledge_removal(access, reports.collect()).await;
-        journal.is_cut_off = true;
+        journal.is_cut_off = thefts::acknowledge_removal(access, journal.reports.clone()).await;
         Ok(self.journal_file()?.write(journal)?)
     }
 
@@ -410,7 +408,9 @@ impl TheftResponse<'_> {
             let view = DeploymentView::of(&mut access.leader(None).await?).await?;
             files::create(self.replacement.output, |output| {
                 let dir = output.join("operator");
-                kit.write_operator_dir(&dir, &view.contacts())?;
+                // Their order decides which Region is the default.
+                let listed = access.folder().map(Contact::read_all).transpose()?;
+                kit.write_operator_dir(&dir, &listed.unwrap_or_else(|| view.contacts()))?;
                 view.registration()
                     .iter()
                     .try_for_each(|it| public::write(&dir, it))?;

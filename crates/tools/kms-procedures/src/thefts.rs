@@ -90,16 +90,31 @@ pub async fn acknowledge(access: &Access, names: &[String]) -> Result<Exposures,
     Ok(after)
 }
 
-/// Returns the reported thefts.
-pub(crate) async fn ids(access: &Access) -> BTreeSet<TheftId> {
-    Responders::find(access).await.thefts()
+/// Reports a theft, and fails unless a Region has recorded it. `note` gets its id first.
+pub(crate) async fn report_noted(
+    access: &Access,
+    theft: Theft<'_>,
+    note: impl FnOnce(TheftId) -> Result<(), ProcedureError>,
+) -> Result<(), ProcedureError> {
+    let mut responders = Responders::find(access).await;
+    let silence = || ProcedureError::TheftUnreported("no Region responds to this kit".into());
+    let (id, signed) = responders.signed_report(theft).ok_or_else(silence)?;
+    note(id)?;
+    let delivery = responders.send(signed).await;
+    match delivery.accepted.is_empty() {
+        true => Err(ProcedureError::TheftUnreported(
+            delivery.failures.join("; "),
+        )),
+        false => Ok(()),
+    }
 }
 
-/// Records that the nodes of these thefts are removed. Other thefts stay open.
-pub(crate) async fn acknowledge_removal(access: &Access, thefts: BTreeSet<TheftId>) {
+/// Returns `true` once a Region has recorded that the nodes of these thefts are removed. Other
+/// thefts stay open.
+pub(crate) async fn acknowledge_removal(access: &Access, thefts: BTreeSet<TheftId>) -> bool {
     let mut responders = Responders::find(access).await;
-    // A failure leaves it in the list.
-    responders.acknowledge(thefts, &["node-key".into()]).await;
+    let delivery = responders.acknowledge(thefts, &["node-key".into()]).await;
+    !delivery.accepted.is_empty()
 }
 
 impl<'a> Theft<'a> {

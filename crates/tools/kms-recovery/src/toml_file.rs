@@ -3,8 +3,7 @@
 use kms_node::{
     NodeConfig,
     backup::Location,
-    config::{HsmClusterConfig, RootTokenConfig, XksEndpointConfig},
-    keys::delivered::Delivered,
+    config::{HsmClusterConfig, RootTokenConfig, XksEndpointConfig, delivered::Delivered},
 };
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};

@@ -7,7 +7,7 @@ use kms_procedures::regions::prepare::{NewRegion, prepare};
 use kms_types::{NodeId, Region};
 use std::path::PathBuf;
 
-use crate::{cert::offline_trust, failure::Failure};
+use crate::{failure::Failure, kit::file::offline_trust};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian region prepare ap-south-1 --output /etc/meridian/ap-south-1

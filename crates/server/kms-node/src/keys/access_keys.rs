@@ -35,7 +35,7 @@ pub(crate) struct AccessKeys {
     pub(crate) settings: Arc<Settings>,
     /// Roots and services whose secrets the configuration has.
     pub(crate) configured: Arc<ConfiguredCredentials>,
-    pub(crate) delivered: super::delivered::Delivered,
+    pub(crate) delivered: crate::config::delivered::Delivered,
     /// Only nodes of a local cluster have it: elsewhere it lies with an operator.
     pub(crate) recovery: Option<Arc<RecoveryKey>>,
 }

@@ -27,7 +27,7 @@ use std::{
 };
 use tokio::{sync::Notify, time::Instant};
 
-use super::delivered::{API_CERTIFICATE, AUTHORITIES, CERTIFICATE, Delivered, ISSUER};
+use crate::config::delivered::{API_CERTIFICATE, AUTHORITIES, CERTIFICATE, Delivered, ISSUER};
 use crate::{
     config::{NodeConfig, TlsFiles},
     host::file_changes::{FileChanges, UnusableFiles, before_restart},

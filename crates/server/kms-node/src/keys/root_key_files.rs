@@ -8,7 +8,7 @@ use kms_rootkey::{FileProvider, Opener, RootKeyError, RootKeyProvider, RootKeys,
 use std::{collections::BTreeSet, sync::Arc};
 use zeroize::Zeroizing;
 
-use super::delivered::{Delivered, ROOT_KEY};
+use crate::config::delivered::{Delivered, ROOT_KEY};
 use crate::config::{NodeConfig, Passphrase};
 
 /// Both files, as far as they are opened.
@@ -255,7 +255,8 @@ mod tests {
     fn a_key_is_sealed_for_the_present_recipients_and_a_locked_file_is_kept() {
         let dir = tempfile::tempdir().unwrap();
         let first = create(dir.path());
-        let [second, third] = [fresh(), fresh()];
+        let second = fresh();
+        let third = fresh();
         let recipients = Recipients {
             shares: Some(ShareCount { needed: 2, made: 2 }),
             ..Recipients::default()

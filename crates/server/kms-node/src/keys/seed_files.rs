@@ -10,8 +10,8 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-use super::delivered::{Delivered, SIGNING_KEY};
 use crate::config::NodeConfig;
+use crate::config::delivered::{Delivered, SIGNING_KEY};
 
 const RECENT_SIGNING_KEYS: usize = 4;
 

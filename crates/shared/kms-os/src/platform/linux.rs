@@ -65,7 +65,7 @@ pub fn is_in_memory(path: &Path) -> io::Result<bool> {
     Ok(MAGIC_NUMBERS.contains(&(rustix::fs::statfs(path)?.f_type as u32)))
 }
 
-/// Returns `true` if files there end at a reboot, or with the container whose own layer they are in.
+/// Returns `true` if files there end at a reboot, or with the container that holds them.
 pub fn is_ephemeral(path: &Path) -> io::Result<bool> {
     const OVERLAY: u32 = 0x794c_7630;
     Ok(is_in_memory(path)? || rustix::fs::statfs(path)?.f_type as u32 == OVERLAY)

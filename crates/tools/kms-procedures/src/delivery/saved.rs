@@ -95,13 +95,27 @@ impl SavedSecrets {
         Ok(names.iter().flat_map(|name| name.parse()).collect())
     }
 
-    /// Gives another operator directory of the same kit the saved keys, if it has none.
-    pub fn copy(kit: &Kit, from: &Path, to: &Path) -> Result<(), ProcedureError> {
+    /// Gives another operator directory of the same kit the keys of the Regions that are kept,
+    /// unless it has its own.
+    pub fn copy(
+        kit: &Kit,
+        from: &Path,
+        to: &Path,
+        is_kept: impl Fn(&str) -> bool,
+    ) -> Result<(), ProcedureError> {
+        let from = Self::open(from, kit)?;
         let to = Self::open(to, kit)?;
-        match to.names()?.is_empty() {
-            true => to.adopt(&Self::open(from, kit)?, true),
-            false => Ok(()),
+        let own = to.names()?;
+        for name in from
+            .names()?
+            .iter()
+            .filter(|it| is_kept(it) && !own.contains(it))
+        {
+            if let Some(content) = from.read::<serde_json::Value>(name)? {
+                to.write(name, &content)?;
+            }
         }
+        Ok(())
     }
 
     /// Encrypts what an `earlier` kit has saved for this one. An unfinished job is not carried

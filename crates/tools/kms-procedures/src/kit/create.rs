@@ -1,10 +1,11 @@
 //! Makes a kit from the separate key files of an existing deployment.
 
 use kms_admin::access::Contact;
+use kms_os::{error::io_error, file::read_to_string};
 use kms_pki::authority::{Authority, hosts::HostAuthority};
 use std::path::{Path, PathBuf};
 
-use super::Kit;
+use super::{Kit, PREDECESSOR};
 use crate::{KitError, ProcedureError, files, recovery_key::read_seed};
 
 /// A kit that is not written yet.
@@ -27,6 +28,10 @@ pub fn from_key_files(
         let inner = from.join("authority");
         let authority = if inner.is_dir() { &inner } else { from };
         kit.authority = Authority::load(authority)?;
+        let previous = authority.join(PREDECESSOR);
+        if previous.exists() {
+            kit.predecessor = Some(read_to_string(&previous).map_err(io_error("read", &previous))?);
+        }
         if authority.join("api-ca.key").exists() {
             kit.api_authority = HostAuthority::load(authority)?;
             has_new_api_authority = false;
@@ -48,4 +53,22 @@ pub fn from_key_files(
         kit,
         has_new_api_authority,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kit_that_is_unpacked_and_assembled_trusts_the_same_backups() {
+        let dir = tempfile::tempdir().unwrap();
+        let earlier = Kit::generate(&[]).unwrap();
+        let kit = Kit {
+            predecessor: Some(earlier.authority.certificate_pem().into()),
+            ..Kit::generate(&[]).unwrap()
+        };
+        kit.write_authority_dir(dir.path()).unwrap();
+        let assembled = from_key_files(Some(dir.path()), &[]).unwrap().kit;
+        assert_eq!(assembled.backup_authorities(), kit.backup_authorities());
+    }
 }

@@ -1,7 +1,7 @@
 //! Replaces the kit and the certificate authority, without an outage.
 //!
-//! First every Region trusts both authorities. Then the nodes get new certificates, by a delivery or
-//! from the operator. Only when every node has its new files is the old authority retired.
+//! First every Region trusts both authorities. Then the nodes get new certificates, by a delivery
+//! or from the operator. Only when every node has its new files is the old authority retired.
 
 mod node_files;
 mod plan;
@@ -15,7 +15,7 @@ use kms_admin::{
 use kms_failover::risk::secrets::SecretKind;
 use kms_os::{
     error::{explain, io_error},
-    file::{read_to_string, replace_private},
+    file::{read_text_file, read_to_string, replace_private},
     system::now,
 };
 use kms_pki::authority::hosts::HostAuthority;
@@ -307,8 +307,13 @@ pub(crate) fn carry_over(
     for name in ["credentials", "api-ca.pem"] {
         let path = from.join(name);
         if path.exists() {
-            let content = kms_os::file::read(&path).map_err(io_error("read", &path))?;
-            replace_private(&dir.join(name), &content)?;
+            let mut content = read_text_file(&path).map_err(io_error("read", &path))?;
+            // The present directory may predate the kit's API authority.
+            let own = new.api_authority.certificate_pem();
+            if name == "api-ca.pem" && !content.contains(own.trim()) {
+                content.insert_str(0, own);
+            }
+            replace_private(&dir.join(name), content.as_bytes())?;
         }
     }
     let saved = SavedSecrets::open(dir, new)?;

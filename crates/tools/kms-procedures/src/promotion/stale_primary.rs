@@ -93,7 +93,7 @@ impl MissedKeys {
     }
 }
 
-/// Waits until the candidate knows the keys of `lost` that other Regions hold, besides those `sent`.
+/// Waits until the candidate knows the keys of `lost` that others hold, besides those `sent`.
 pub(super) async fn await_keys_of(
     survivors: &Access,
     candidate: &AdminClient,

@@ -3,9 +3,9 @@
 
 use futures::future::join_all;
 use kms_admin::{
-    AdminClient, OperatorError,
+    AdminClient, AdminError, OperatorError,
     access::Access,
-    admin_messages::{ExposuresReply, NodeStatus},
+    admin_messages::{ExposuresReply, NodeStatus, Order},
     deployment::DeploymentView,
 };
 use kms_crypto::VerifyingKey;
@@ -140,19 +140,38 @@ impl Responders {
         })
     }
 
+    /// Returns a report that is not sent yet, with its id.
+    pub(super) fn signed_report(&self, theft: Theft<'_>) -> Option<(TheftId, Order)> {
+        let report = self.draft_report(theft, &[])?;
+        let signed = self.sign(DeploymentFact::Theft(Box::new(report)))?.ok()?;
+        Some((TheftId::of(&signed.clone().into()), signed))
+    }
+
+    fn sign(&self, fact: DeploymentFact) -> Option<Result<Order, AdminError>> {
+        let first = self.0.first()?;
+        Some(
+            first
+                .client
+                .sign_order(&first.view.order(OrderedAction::Deployment(fact))),
+        )
+    }
+
     async fn deliver(&mut self, fact: DeploymentFact) -> Delivery {
+        match self.sign(fact) {
+            Some(Ok(signed)) => self.send(signed).await,
+            failed => Delivery {
+                failures: Vec::from_iter(
+                    failed
+                        .and_then(Result::err)
+                        .map(|it| format!("any Region: {it}")),
+                ),
+                ..Delivery::default()
+            },
+        }
+    }
+
+    pub(super) async fn send(&mut self, signed: Order) -> Delivery {
         let mut delivery = Delivery::default();
-        let Some(first) = self.0.first() else {
-            return delivery;
-        };
-        let order = first.view.order(OrderedAction::Deployment(fact));
-        let signed = match first.client.sign_order(&order) {
-            Ok(signed) => signed,
-            Err(error) => {
-                delivery.failures.push(format!("any Region: {error}"));
-                return delivery;
-            }
-        };
         let able = self.0.iter_mut().filter(|it| it.exposures.is_some());
         let results = able.map(async |Responder { client, view, .. }| {
             let result = DeploymentView::after(client, Some(signed.clone())).await;

@@ -247,7 +247,7 @@ mod tests {
             }
             other => other.map(|_| Default::default()),
         };
-        assert_eq!(sent(&leader, &leader, "theft t").unwrap(), [vec![], vec![]]);
+        assert_eq!(sent(&leader, &leader, "theft t").unwrap(), [[0; 0]; 2]);
         assert_eq!(
             sent(&region(0, 1), &leader, "theft t").unwrap(),
             [vec![1], vec![]]

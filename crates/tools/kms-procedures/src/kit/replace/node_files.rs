@@ -54,8 +54,8 @@ impl NodeFiles<'_> {
         }
     }
 
-    /// Writes the member's files if it needs them, and delivers them if it can store them. Describes
-    /// those that the operator must copy.
+    /// Writes the member's files if it needs them, and delivers them if it can store them.
+    /// Describes those that the operator must copy.
     async fn missing(
         &self,
         region: &Region,
