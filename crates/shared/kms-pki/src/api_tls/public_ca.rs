@@ -1,10 +1,6 @@
 //! Recognizes the certificate authorities that sell or give certificates to anyone.
 
 use rustls::pki_types::{CertificateDer, pem::PemObject};
-use x509_cert::{
-    Certificate,
-    der::{Decode, Encode},
-};
 
 /// Returns `true` if `pem` has a root in Mozilla's list, or an intermediate that one has issued.
 pub fn has_public_ca(pem: &[u8]) -> bool {
@@ -12,15 +8,11 @@ pub fn has_public_ca(pem: &[u8]) -> bool {
     certificates.any(|it| is_public(&it))
 }
 
+/// Searches for each root's encoded name, because TLS accepts certificates that a parser refuses.
 fn is_public(certificate: &[u8]) -> bool {
-    Certificate::from_der(certificate).is_ok_and(|certificate| {
-        let content = certificate.tbs_certificate();
-        let names = [content.subject(), content.issuer()];
-        names.into_iter().flat_map(Encode::to_der).any(|name| {
-            // The list has each name without its outer tag and length.
-            let mut roots = webpki_roots::TLS_SERVER_ROOTS.iter();
-            roots.any(|root| name.ends_with(&root.subject))
-        })
+    webpki_roots::TLS_SERVER_ROOTS.iter().any(|root| {
+        let mut parts = certificate.windows(root.subject.len());
+        parts.any(|part| part == &*root.subject)
     })
 }
 
@@ -50,7 +42,11 @@ mod tests {
         let public = root("Amazon Root CA 1");
         let private = root("Payments");
         let below = |root| named("Issuing").signed_by(&key, root).unwrap().pem();
+        // RFC 5280 allows 20 bytes.
+        let mut irregular = named("Issuing");
+        irregular.serial_number = Some(vec![1; 30].into());
         for (authorities, is_public) in [
+            (irregular.signed_by(&key, &public).unwrap().pem(), true),
             (private.pem(), false),
             (below(&private), false),
             (public.pem(), true),
