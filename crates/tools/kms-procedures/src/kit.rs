@@ -113,6 +113,15 @@ impl Kit {
         .join("\n")
     }
 
+    /// Like [`Self::backup_authorities`], with those that the kit's `registration` has retired:
+    /// audit records are kept for longer than backups.
+    pub fn audit_authorities(&self, registration: Option<SignedOrder>) -> String {
+        let genuine = registration.filter(|it| self.has_signed(it));
+        let roots = genuine.as_ref().and_then(public::trust_root).into_iter();
+        let retired = roots.flat_map(|root| root.retired).map(|(pem, _)| pem);
+        Vec::from_iter(retired.chain([self.backup_authorities()])).join("\n")
+    }
+
     /// Returns a new operator whose key exists only in memory, and who also trusts `other_pem`.
     pub fn operator(&self, other_pem: &str) -> Result<Operator, ProcedureError> {
         let issued = self.authority.issue_operator(now())?;

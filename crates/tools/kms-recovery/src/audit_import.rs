@@ -269,7 +269,7 @@ impl<'a> Importer<'a> {
             input.read_to_end(&mut content)?;
             Ok::<_, BackupError>(content)
         };
-        let authorities = self.kit.backup_authorities();
+        let authorities = self.kit.audit_authorities(self.view.registration());
         let (content, authenticity) = signature::read(
             &mut sealed.open(key)?,
             (id, &header.about),
