@@ -1,8 +1,10 @@
 """With the kit, a job replaces a secret in one run, without a copy, an edit or a restart."""
 
 import configparser
+import re
 import shutil
 import ssl
+import uuid
 
 import pytest
 
@@ -200,11 +202,69 @@ def test_a_root_secret_is_replaced_without_an_edit(site):
     assert not site.alarms()
 
 
-def test_a_surviving_disk_is_recovered_with_its_delivered_keys(binary, tmp_path):
+def change_the_outdated_root_key(node):
+    with (node.directory / "root.key").open("a") as file:
+        file.write("\n")
+
+
+@pytest.mark.parametrize("source", ["disk", "backup"])
+def test_a_restore_uses_the_delivered_key_although_the_retired_file_was_changed(binary, tmp_path, source):
+    with Production(tmp_path, {EAST: 1}) as site:
+        [node] = site.nodes
+        ciphertext = site.encrypt(EAST, site.create_key(EAST))
+        site.run(*rotate(site))
+        before = site.view(EAST)["root_keys"]
+        site.wait_for_backups()
+        site.run("kit", "unpack", "--kit", site.kit, "--output", unpacked := site.path("unpacked"))
+        node.kill()
+        change_the_outdated_root_key(node)
+        disk = (node.directory / "data").rename(site.path("disk"))
+        words = ["--from-disk", disk] if source == "disk" else [site.backups, "--key", unpacked / "backup.key"]
+        text = re.sub(r'(?m)^(incarnation = ")[^"]*', rf"\g<1>{uuid.uuid4()}", node.config.read_text())
+        node.config.write_text(text)
+        site.run("restore", "--config", node.config, *words, "--confirm", EAST)
+        site.start(node)
+        assert site.view(EAST)["root_keys"] == before
+        assert_decrypts(site, ciphertext, node)
+
+
+def test_a_sealed_model_from_before_a_delivery_needs_the_kit(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        site.run("root-key", "seal", "--kit", site.kit, "--new-passphrase-file", site.passphrase)
+        site.run("kit", "unpack", "--kit", site.kit, "--output", unpacked := site.path("unpacked"))
+        model = shutil.copytree(site.nodes[0].directory, site.path("model"), ignore=shutil.ignore_patterns("d*"))
+        install(unpacked / EAST / "root.key", model)
+        site.run(*rotate(site))
+        prepare = ["node", "prepare", 2, "--host", "127.0.0.2", "--like", model, "--output", site.path("new")]
+        assert "pass --kit" in site.fails(*prepare, "--ca-dir", unpacked)
+        site.run(*prepare, "--kit", site.kit)
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_a_surviving_disk_is_recovered_with_its_delivered_keys(binary, tmp_path, is_changed):
     with Production(tmp_path, {EAST: 1}) as site:
         ciphertext = site.encrypt(EAST, site.create_key(EAST))
         site.run("region", "rekey", EAST, "--kit", site.kit, "--confirm", EAST)
         site.kill(EAST)
+        if is_changed:
+            change_the_outdated_root_key(*site.nodes)
         site.recover(EAST, flags=["--disk", site.nodes[0].directory])
         assert not list(site.operator.glob(f"saved-keys/{EAST}"))
         assert_decrypts(site, ciphertext, *site.nodes)
+
+
+def test_audit_records_from_before_two_kit_replacements_are_recovered(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        key = site.create_key(EAST)
+        for _ in range(2):
+            before = set(site.backups.rglob("*.records"))
+            site.encrypt(EAST, key)
+            wait_until(lambda before=before: set(site.backups.rglob("*.records")) - before, "records are backed up")
+            output = site.path("kit")
+            site.run("kit", "replace", "--kit", site.kit, "--output", output, "--confirm", "retire")
+            follow(site, output)
+        site.wait_for_backups()
+        site.kill(EAST)
+        site.recover(EAST)
+        events = site.json("audit", "tail", "--event", "CreateKey", check=False)["events"]
+        assert key in str(events)

@@ -297,11 +297,15 @@ async fn plan(args: &RecoverArgs, kit: &Kit) -> Result<Plan, Failure> {
     for named in &args.disks {
         let path = directories::config_in(named);
         let config = server::read_config(&path, &Default::default()).map_err(Failure::Server)?;
+        let other = config.other_root_key();
         let config = config.with_delivered_files();
         migrate::refuse_legacy_node(&disk::locate(&path, &config)?)?;
-        let root_key = config.root_key.as_ref();
-        let root_key = root_key.map(|it| args.root_key.open_configured(it));
-        disks.push(disk::read(named, &config, root_key.transpose()?)?);
+        let read = |root_key: Option<&_>| {
+            let root_key = root_key.map(|it| args.root_key.open_configured(it));
+            Ok::<_, Failure>(disk::read(named, &config, root_key.transpose()?)?)
+        };
+        let with_other = || read(Some(other.as_ref()?)).ok();
+        disks.push(read(config.root_key.as_ref()).or_else(|error| with_other().ok_or(error))?);
     }
     let request = args.request();
     let survey = survey::run(&request, kit, disks).await?;

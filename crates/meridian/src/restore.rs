@@ -2,7 +2,11 @@
 //! of its nodes (docs/operate/backup.md).
 
 use clap::Args;
-use kms_node::{NodeConfig, backup::Location, config::Role};
+use kms_node::{
+    NodeConfig,
+    backup::Location,
+    config::{Role, RootKeyConfig},
+};
 use kms_os::{say, span::Span, system::now};
 use kms_recovery::{
     RecoveryError,
@@ -102,7 +106,8 @@ pub struct RestoreArgs {
 /// Runs the command.
 pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let config = server::read_config(&args.config, &args.storage).map_err(Failure::Server)?;
-    let config = config.with_delivered_files();
+    let other = config.other_root_key();
+    let mut config = config.with_delivered_files();
     if let Some(cluster) = DataDir::of_node_config(&args.config) {
         kms_os::say_err!(
             "{RESTORE_WARNING} `{}`, which cannot start again after a restore, because `local up` \
@@ -124,17 +129,26 @@ pub async fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let mut seal = args.restrictions.seal()?;
     let key = args.key.as_deref().map(read_key).transpose()?.map(Arc::new);
     let found = match key.as_slice() {
-        [] => read_disk(args, &config)?,
+        [] => {
+            let with_other = || read_disk(args, Some(other.as_ref()?)).ok();
+            read_disk(args, config.root_key.as_ref()).or_else(|error| with_other().ok_or(error))?
+        }
         keys => restore::read_backups(&request, keys, &config).await?,
     };
     let materials = found.open_materials()?;
     let about = found.about.clone();
     let summary = plan(&found, materials, &config, args.keys_disabled);
     let left_out = left_out(&found);
+    let mut keys = root_keys(args, &config, is_confirmed, &mut seal)?;
+    let is_retired = |it: &RootKeys| found.state().is_root_key_retired(it.newest().recipient());
+    if other.is_some() && keys.as_ref().is_some_and(is_retired) {
+        config.root_key = other;
+        keys = root_keys(args, &config, is_confirmed, &mut seal)?;
+    }
     let destination = Destination::new(&found, config.clone(), &args.config, &args.others).await;
     let mut destination =
         destination.map_err(|error| advise(error, &args.config, about.voters.len() > 1))?;
-    destination.root_keys = root_keys(args, &config, is_confirmed, &mut seal)?;
+    destination.root_keys = keys;
     let planned = Restore::plan(&request, found, key.as_slice(), destination).await?;
 
     let mut answer = planned.as_json();
@@ -205,9 +219,8 @@ fn root_keys(
     })
 }
 
-fn read_disk(args: &RestoreArgs, config: &NodeConfig) -> Result<Recovered, Failure> {
-    let configured = config.root_key.as_ref().map(|root_key| &root_key.file);
-    let root_key = args.root_key.as_ref().or(configured);
+fn read_disk(args: &RestoreArgs, configured: Option<&RootKeyConfig>) -> Result<Recovered, Failure> {
+    let root_key = args.root_key.as_ref().or(configured.map(|it| &it.file));
     // The command line lets nobody get here without the one or the other.
     let (dir, root_key) = args
         .from_disk

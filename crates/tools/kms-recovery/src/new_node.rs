@@ -84,6 +84,15 @@ pub async fn prepare(access: &Access, args: &NewNode<'_>) -> Result<PreparedNode
         checked.map_err(|error| RecoveryError::AuthorityRefused(kms_os::error::explain(&error)))?;
     }
 
+    // Nobody has opened it, so only the saved copy can tell whether a delivery has replaced it.
+    if let Some(root_key) = &like.root_key
+        && args.saved.is_none()
+        && SavedSecrets::exist(access, &like.region)
+        && FileProvider::new(&root_key.file).is_sealed()?
+    {
+        return Err(RecoveryError::MayBeOutdated(root_key.file.clone()));
+    }
+
     let own = Member {
         id: args.node,
         cluster: with_port(args.host, like.listen.cluster.port()),

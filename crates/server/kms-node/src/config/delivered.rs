@@ -10,7 +10,7 @@ use kms_os::{
 use kms_types::{NodeId, Region};
 use std::path::{Path, PathBuf};
 
-use crate::config::{NodeConfig, TlsFiles};
+use crate::config::{NodeConfig, RootKeyConfig, TlsFiles};
 
 pub(crate) const ROOT_KEY: &str = "root.key";
 pub(crate) const SIGNING_KEY: &str = "signing.key";
@@ -134,6 +134,17 @@ impl NodeConfig {
             tls.cert = delivered.current(API_CERTIFICATE, &tls.cert);
         }
         self
+    }
+
+    /// Returns the root key file that does not lead. It has the Region's key if someone has changed
+    /// an outdated file.
+    pub fn other_root_key(&self) -> Option<RootKeyConfig> {
+        let configured = self.root_key.clone()?;
+        let mut both = self.delivered.both(ROOT_KEY, &configured.file).into_iter();
+        Some(RootKeyConfig {
+            file: both.nth(1)?,
+            ..configured
+        })
     }
 
     /// Returns the root key file that leads.
