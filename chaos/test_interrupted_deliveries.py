@@ -1,8 +1,10 @@
 """A job that delivers secrets is killed at each step, alone or with a node, and then repeated."""
 
 import contextlib
+import itertools
 import random
 import subprocess
+import time
 
 import pytest
 
@@ -16,6 +18,8 @@ from harness.tokens import PIN, Tokens
 JOBS = ["rekey", "passphrase", "shares", "token", "theft", "kit", "secret"]
 # CI takes this many points of each job, by the seed.
 SAMPLES = 2
+# The number of files that the members store.
+STEPS = {"rekey": 12, "passphrase": 6, "shares": 6, "token": 6, "theft": 22, "kit": 21, "secret": 3}
 
 
 class Job:
@@ -120,4 +124,24 @@ def test_every_node_restarts_a_backup_recovers_and_a_repetition_finishes(binary,
             if point.killed:
                 repeated = site.run(*job.words, check=False)
                 assert repeated.returncode == 0 or "has sealed the Region" in repeated.stderr, repeated.stderr
+            job.assert_finished()
+
+
+@pytest.mark.parametrize("name", JOBS)
+def test_a_node_is_killed_at_each_of_its_new_files(binary, tmp_path, name):
+    """The victim dies as soon as the members together have stored so many files."""
+    cases = list(zip(range(STEPS[name] + 1), itertools.cycle((0, 1))))
+    for count, victim in cases if settings.FULL else random.Random(settings.SEED).sample(cases, 1):
+        with contextlib.ExitStack() as stack:
+            job = Job(tmp_path / f"{count}-{victim}", name, stack)
+            site = job.site
+            command, environment = site.command(*job.words)
+            with subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL) as run:
+                while run.poll() is None and len(list(site.output.glob("*/delivered/*/[!.]*"))) < count:
+                    time.sleep(0.001)
+                print(f"node {victim + 1} is killed after {count} files")
+                job.restart(site.nodes[victim])
+            site.run("recover", site.backups, "--rehearse", "--kit", [site.kit, *job.output.glob("recovery.kit")][-1])
+            if run.returncode:
+                site.run(*job.words)
             job.assert_finished()

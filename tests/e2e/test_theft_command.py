@@ -138,6 +138,49 @@ def test_a_routine_job_gives_a_reported_thief_nothing(site):
     for job in (["root-key", "rotate"], ["cert", "renew"], ["secrets", "--replace", name, "--confirm", name]):
         assert "meridian theft" in site.fails(*job, "--kit", site.kit)
     assert not list(site.output.glob("*/delivered"))
+    replace = ["kit", "replace", "--kit", site.kit, "--output", site.path("kit"), "--confirm", "retire"]
+    assert "meridian theft" in site.fails(*replace) and not list(site.output.glob(f"{EAST}*/delivered"))
+
+
+def test_an_earlier_report_of_the_theft_is_closed_by_the_command_that_is_named(binary, tmp_path):
+    with Production(tmp_path, {EAST: 3}) as site:
+        site.fails("secrets", "--stolen-node", EAST)
+        command, output = theft(site, steal(site, site.nodes[2]))
+        assert f"node 2 at {site.nodes[1].address}" in site.fails(*command[:-2])
+        assert "`meridian secrets --acknowledge node-key`" in site.fails(*command)
+        follow(site, output)
+        site.run("secrets", "--acknowledge", "node-key", check=False)
+        site.run(*command)
+
+
+def test_a_member_that_has_joined_since_the_plan_gets_no_secret_without_proof(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        [stolen] = site.nodes
+        command, _ = theft(site, stolen)
+        assert "the only one of" in site.fails(*command)
+        successor = site.grow(EAST)
+        site.grow(EAST)
+        site.grow(EAST)
+        successor.kill()
+        assert f"node {successor.number} of `{EAST}` has joined since the plan" in site.fails(*command)
+        assert not list(site.root.glob("**/delivered"))
+        site.nodes.remove(stolen)
+        site.start(successor)
+        site.run(*command)
+
+
+def test_a_read_only_minority_gets_its_keys_from_the_operator(binary, tmp_path):
+    with Production(tmp_path, {EAST: 4}) as site:
+        site.run("node", "transfer-leader", 1)
+        node = site.nodes[2]
+        (node.directory / "delivered").touch()
+        command, output = theft(site, steal(site, site.nodes[3]))
+        assert "cannot keep files" in site.fails(*command)
+        follow(site, output)
+        site.run("kit", "unpack", "--kit", site.kit, "--output", unpacked := site.path("unpacked"))
+        for file in [*(unpacked / EAST).glob("*.key"), *(output / node.directory.name).iterdir()]:
+            install(file, node.directory)
+        wait_until(lambda: site.run(*command, check=False).returncode == 0, "the node has loaded its files")
 
 
 def test_a_witness_of_one_node_is_removed(site):

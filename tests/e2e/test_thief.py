@@ -15,6 +15,7 @@ from harness.clients import STANDARD, client, gateway, multi_region_key, refused
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 from harness.guest import peer, views
+from harness.production import EAST, WEST, Production, outcome, until
 
 HOME, OTHER, THIRD = settings.REGIONS
 WITNESS = "eu-central-1"
@@ -108,3 +109,37 @@ def test_a_removed_node_replaces_no_key_policy(cluster, tmp_path):
     for to in (leader, stays):
         assert "NotAMember" in thief(config, "policy", to, key)
     assert home.get_key_policy(KeyId=key)["Policy"] == before
+
+
+def test_a_delivery_needs_an_offline_key_and_is_good_for_one_node_and_one_use(binary, tmp_path):
+    with Production(tmp_path, {EAST: 2}) as site:
+        said = thief("deliver", site.operator, site.authority, *(node.address for node in site.nodes))
+        accepted = [line for line in said.splitlines() if line.endswith(": accepted")]
+        assert accepted == ["first use: accepted"] and len(said.splitlines()) == 6, said
+        assert [path.parent.name for path in site.output.rglob("delivered/*/signing.key")] == [f"{EAST}-node-1"]
+
+
+def test_after_the_theft_command_a_stolen_node_signs_nothing_that_counts(binary, tmp_path):
+    with Production(tmp_path, {EAST: 3, WEST: 1}) as site:
+        key, node = site.create_key(EAST, WEST), site.nodes.pop(2)
+        account = site.client("sts", EAST).get_caller_identity()["Account"]
+        node.kill()
+
+        def as_thief(*words):
+            command = [THIEF, node.config, *map(str, words)]
+            return subprocess.run(command, cwd=node.directory, capture_output=True, text=True, timeout=120, check=False)
+
+        session = tuple(as_thief("session", account, 1).stdout.split())
+        until("ok", site.kms(EAST, session).list_keys)
+        theft = ["theft", "--node", 3, "--in", EAST, "--kit", site.kit, "--output", site.path("after")]
+        site.run(*theft, "--confirm", f"{EAST}/3")
+        for member in site.nodes:
+            assert outcome(site.kms(member, session).list_keys) == "UnrecognizedClientException"
+        before = site.kms(EAST).get_key_policy(KeyId=key)["Policy"]
+        # The authority's certificate is public, and the refusal must be the members'.
+        with (node.directory / "ca.pem").open("a") as trusted:
+            trusted.write(next(site.root.glob("*after/operator/ca.pem")).read_text())
+        said = as_thief("policy", 1, key).stdout
+        assert "Err(" in said and "invalid peer certificate" not in said, said
+        assert as_thief("lies").returncode != 0
+        assert site.kms(EAST).get_key_policy(KeyId=key)["Policy"] == before

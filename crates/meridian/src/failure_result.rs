@@ -283,6 +283,7 @@ fn procedure(error: &ProcedureError) -> ErrorClass {
         | E::TheftUnreported(_)
         | E::OnlyNodeStolen(_)
         | E::StolenNodeStays(_)
+        | E::UnplannedMember(..)
         | E::TwoHomes(..)
         | E::RenewsHome { .. }
         | E::PromotionUnderAwsRules
@@ -410,6 +411,7 @@ fn recovery(error: &RecoveryError) -> ErrorClass {
         | E::NotVerified(_)
         | E::RehearsalFailed(_)
         | E::OutdatedFile(_)
+        | E::MayBeOutdated(_)
         | E::AuthorityRefused(_)
         | E::MemberExists(..) => Bad,
     }

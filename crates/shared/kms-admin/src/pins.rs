@@ -205,8 +205,9 @@ impl Pins {
         next
     }
 
-    /// A stolen node has a certificate from the authority too, but for a key that is known.
-    fn is_new(&self, server: &ServerKey) -> bool {
+    /// Returns `true` if only the authority can have made this server. A stolen node has a
+    /// certificate from the authority too, but for a key that is known.
+    pub fn is_new(&self, server: &ServerKey) -> bool {
         let key = HexKey(server.key);
         server.is_from_authority
             && !self.former.contains(&key)

@@ -51,16 +51,20 @@ impl Addressee {
         })
     }
 
-    /// Connects to each member that can store a delivery, and says why the others cannot.
+    /// Connects to each member that can store a delivery or `is_served`, and says why the others
+    /// cannot.
     async fn of_region(
         access: &Access,
         kit: &Kit,
         leader: &NodeStatus,
+        is_served: impl Fn(&NodeStatus) -> bool,
     ) -> Result<(Vec<Self>, Vec<String>), ProcedureError> {
         let region = pins::parse_region(&leader.region)?;
         let connected = leader.members.iter().map(async |member| {
             let node = Self::connect(access, kit, &region, member).await?;
-            node.check_can_store()?;
+            if !is_served(&node.status) {
+                node.check_can_store()?;
+            }
             Ok(node)
         });
         let mut able = Vec::new();

@@ -74,6 +74,12 @@ pub enum ProcedureError {
     )]
     StolenNodeStays(NodeId),
     #[error(
+        "node {1} of `{0}` has joined since the plan, and shows no certificate from the kit, so no \
+         secret was sent. Start it if it is yours, or else run `meridian node remove {1} --in {0}`. \
+         Then repeat the command"
+    )]
+    UnplannedMember(Region, NodeId),
+    #[error(
         "both {0} and {1} take themselves for the identity home. Restore the links between the \
          Regions, and repeat the command"
     )]

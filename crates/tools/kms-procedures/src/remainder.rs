@@ -125,6 +125,11 @@ pub enum Remainder {
         kms_os::table::indented_lines(.0)
     )]
     NotServed(Vec<String>),
+    #[error(
+        "another report of a stolen node is open. If it was about this node, run \
+         `meridian secrets --acknowledge node-key`, and repeat the command"
+    )]
+    OtherReport,
     #[error("these stolen secrets still work, perhaps from another theft: {0}")]
     StillExposed(String),
     #[error("a later step has failed, so repeat the command: {0}")]

@@ -11,7 +11,7 @@ use kms_admin::{
     delivery::Delivery,
     deployment::DeploymentView,
     node_file::Role,
-    pins::PinStore,
+    pins::{PinStore, Pins},
 };
 use kms_failover::risk::secrets::SecretKind;
 use kms_os::{error::io_error, file::read_to_string};
@@ -20,7 +20,7 @@ use kms_types::{NodeId, Region};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, path::PathBuf};
 
-use self::plan::CutOff;
+use self::plan::{CutOff, MemberList};
 use crate::{
     ChangeReport, KeyError, KitError, ProcedureError, Remainder, certificates,
     delivery::{
@@ -75,6 +75,8 @@ struct Journal {
     stolen: String,
     /// The node's pinned key.
     key: Option<String>,
+    /// The members that the plan has shown.
+    pins: Pins,
     is_witness: bool,
     /// The reports that this job may have made.
     reports: BTreeSet<TheftId>,
@@ -173,6 +175,7 @@ impl TheftResponse<'_> {
         let mut journal = Journal {
             stolen,
             key: None,
+            pins: Pins::default(),
             is_witness: false,
             reports: BTreeSet::new(),
             is_reported: false,
@@ -188,9 +191,10 @@ impl TheftResponse<'_> {
                 // If nothing responds, the journal still notes which node it was.
                 _ = access.observe().await;
                 journal.key = pinned_key(access, region, *node);
+                journal.pins = access.operator().pins().get();
                 self.next_step(access, region, *node, &journal)
                     .await
-                    .losses(region, *node)
+                    .losses(region, *node, &journal.pins.of(region))
             }
             Stolen::Operator(_) => plan::operator_losses(),
         };
@@ -209,16 +213,19 @@ impl TheftResponse<'_> {
         node: NodeId,
         journal: &Journal,
     ) -> CutOff {
-        let mut seen = access.observe().await.unwrap_or_default();
-        // The stolen node may say anything.
-        seen.views
-            .retain(|it| it.region != region.as_str() || it.node != node);
+        let seen = access.observe().await.unwrap_or_default();
         let pinned = access.operator().pins().get().of(region).into_keys();
-        let listed = seen
-            .best_view(region.as_str())
-            .into_iter()
-            .flat_map(|it| &it.members);
-        let members = BTreeSet::from_iter(listed.map(|it| it.node).chain(pinned));
+        let views = seen.views_of(region.as_str()).map(|view| MemberList {
+            of: view.node,
+            rank: (
+                view.not_admitted.is_none(),
+                view.term,
+                view.is_leader(),
+                view.applied,
+            ),
+            members: view.members.iter().map(|it| it.node).collect(),
+        });
+        let members = plan::members(node, views, pinned);
         let is_listed = access.regions().any(|it| it.0 == region);
         let key = pinned_key(access, region, node);
         let is_successor = journal
@@ -290,6 +297,7 @@ impl TheftResponse<'_> {
         {
             return Err(ProcedureError::StolenNodeStays(node));
         }
+        check_newcomers(access, region, &journal.pins).await?;
         report.steps.extend(removal.steps);
         // A stolen node rarely hands over its audit log, and no repetition could change that.
         for remainder in removal.remainders {
@@ -354,6 +362,9 @@ impl TheftResponse<'_> {
         }
         // The thief is locked out, so one step's failure need not hold up the other.
         let exposed = Exposures::recorded(access).await;
+        report
+            .remainders
+            .extend(plan::unchecked(&exposed, "every exposed key is rotated"));
         for region in exposed.regions_with(&[SecretKind::KeyMaterial]) {
             match rotate_exposed(access, kit, region).await {
                 Ok(0) => {}
@@ -434,6 +445,22 @@ impl TheftResponse<'_> {
 fn pinned_key(access: &Access, region: &Region, node: NodeId) -> Option<String> {
     let pins = access.operator().pins().get().of(region);
     pins.get(&node).map(|pin| pin.key().to_string())
+}
+
+/// A stolen leader can give itself another key or number, but only with its Region's issuer.
+async fn check_newcomers(
+    access: &Access,
+    region: &Region,
+    planned: &Pins,
+) -> Result<(), ProcedureError> {
+    let pinned = access.operator().pins().get().of(region);
+    for (node, pin) in plan::newcomers(&planned.of(region), pinned) {
+        let client = access.operator().connect(&pin.cluster).await;
+        if !client.is_ok_and(|it| it.server().key == pin.key() && planned.is_new(it.server())) {
+            return Err(ProcedureError::UnplannedMember(region.clone(), node));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the number of keys that the Region has rotated.

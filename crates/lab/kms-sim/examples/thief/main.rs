@@ -2,6 +2,7 @@
 //! tests/e2e/test_thief.py. Exists in test builds only, as `reveal_material` does.
 
 mod config;
+mod delivery;
 mod stolen;
 
 use kms_model::{Carrier, Claim, about_voters};
@@ -12,7 +13,8 @@ use std::{env, error::Error, fs};
 
 use crate::{config::NodeConfig, stolen::Stolen};
 
-const USAGE: &str = "usage: thief CONFIG lies | session ACCOUNT DAYS | policy NODE KEY_ID";
+const USAGE: &str = "usage: thief CONFIG lies | session ACCOUNT DAYS | policy NODE KEY_ID
+       thief deliver OPERATOR_DIR AUTHORITY_DIR ADDRESS OTHER_ADDRESS";
 /// Of the ballots about voters: above all that an honest deployment has got to.
 const BALLOT: u64 = 1_000;
 
@@ -20,6 +22,9 @@ const BALLOT: u64 = 1_000;
 async fn main() -> Result<(), Box<dyn Error>> {
     let words: Vec<String> = env::args().skip(1).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    if let ["deliver", operator, authority, address, other] = words[..] {
+        return delivery::offer(operator.as_ref(), authority.as_ref(), [address, other]).await;
+    }
     let [config, what @ ..] = words.as_slice() else {
         return Err(USAGE.into());
     };

@@ -43,7 +43,7 @@ pub async fn renew(
                 continue;
             }
         };
-        let (nodes, unable) = Addressee::of_region(access, kit, &leader).await?;
+        let (nodes, unable) = Addressee::of_region(access, kit, &leader, |_| false).await?;
         failures.extend(unable);
         for mut node in nodes {
             let number = node.status.node;

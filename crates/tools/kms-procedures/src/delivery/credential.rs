@@ -56,7 +56,7 @@ pub async fn replace(
         return Err(KeyError::ThiefMayBeMember(home.clone()).into());
     }
     let leader = leader_status(access, Some(home)).await?;
-    let (nodes, failures) = Addressee::of_region(access, kit, &leader).await?;
+    let (nodes, failures) = Addressee::of_region(access, kit, &leader, |_| false).await?;
     let keeper = nodes.into_iter().find(|it| !it.status.is_locked);
     let mut keeper = keeper.ok_or(KeyError::NotDelivered(failures))?;
     if !keeper.view.reply.credentials.iter().any(|it| it == id) {
@@ -96,7 +96,7 @@ pub async fn replace(
     for region in regions.keys() {
         match leader_status(access, Some(region)).await {
             Ok(leader) => {
-                let (nodes, unable) = Addressee::of_region(access, kit, &leader).await?;
+                let (nodes, unable) = Addressee::of_region(access, kit, &leader, |_| false).await?;
                 failures.extend(unable);
                 for mut node in nodes {
                     let told = node.send(kit, &delivery(None)).await.err();

@@ -89,7 +89,15 @@ impl KeyDelivery<'_> {
         if !change.is_after_theft() && Exposures::recorded(access).await.lists_node_of(&region) {
             return Err(KeyError::ThiefMayBeMember(region).into());
         }
-        let (mut nodes, mut failures) = Addressee::of_region(access, kit, &before).await?;
+        let mut keys = self.saved.of_region(&region)?;
+        // The operator may have copied the keys of an earlier run to a node that cannot store them.
+        let is_served = |node: &NodeStatus| {
+            change.is_after_theft()
+                && keys.finished.contains(&change.name())
+                && matches!(keys.lacked_by(node, &before, &change.name()), Ok(None))
+        };
+        let (mut nodes, mut failures) =
+            Addressee::of_region(access, kit, &before, is_served).await?;
         for node in nodes.extract_if(.., |it| it.status.needs_unlock) {
             failures.push(failure(&before, node.status.node, &KeyError::Locked));
         }
@@ -100,7 +108,6 @@ impl KeyDelivery<'_> {
         }
         self.check_served(&before, &nodes, &failures)?;
 
-        let mut keys = self.saved.of_region(&region)?;
         self.prepare(&mut keys, &before, &region)?;
         failures.extend(self.deliver(&mut keys, &before, &mut nodes).await);
         self.saved.write(region.as_str(), &keys)?;

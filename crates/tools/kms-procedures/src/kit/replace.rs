@@ -151,6 +151,7 @@ impl KitReplacement<'_> {
                 output: self.output,
                 // The old operators do not trust a node that has its new certificate.
                 may_deliver: confirmed.is_ok(),
+                exposures: &Exposures::recorded(&access).await,
             };
             await_nodes(&files, &mut leaders, wait).await?;
             confirmed?;

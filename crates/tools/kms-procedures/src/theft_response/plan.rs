@@ -1,6 +1,8 @@
 //! Decides, without I/O, how a thief is cut off, and whether that is done.
 
+use kms_admin::pins::RegionPins;
 use kms_failover::risk::secrets::SecretKind;
+use kms_os::table::escape_text;
 use kms_types::{NodeId, Region};
 use std::collections::BTreeSet;
 
@@ -18,6 +20,35 @@ pub(super) enum CutOff {
     OnlyNode,
     /// It was removed or replaced, or its Region recovered.
     Gone,
+}
+
+/// The members that one node reports.
+pub(super) struct MemberList<R> {
+    pub(super) of: NodeId,
+    /// Higher for a node that knows more.
+    pub(super) rank: R,
+    pub(super) members: Vec<NodeId>,
+}
+
+/// Returns the nodes that may be members. The `stolen` one may say anything, so it is not heard.
+pub(super) fn members<R: Ord + Copy>(
+    stolen: NodeId,
+    lists: impl Iterator<Item = MemberList<R>>,
+    pinned: impl Iterator<Item = NodeId>,
+) -> BTreeSet<NodeId> {
+    let best = lists.filter(|it| it.of != stolen).max_by_key(|it| it.rank);
+    best.into_iter()
+        .flat_map(|it| it.members)
+        .chain(pinned)
+        .collect()
+}
+
+/// Returns the members whose keys the plan has not shown. First pins have their own proof.
+pub(super) fn newcomers(planned: &RegionPins, mut pinned: RegionPins) -> RegionPins {
+    pinned.retain(|node, pin| {
+        !planned.is_empty() && planned.get(node).is_none_or(|it| it.key() != pin.key())
+    });
+    pinned
 }
 
 impl CutOff {
@@ -39,7 +70,7 @@ impl CutOff {
     }
 
     /// Returns the plan that the operator confirms.
-    pub(super) fn losses(self, region: &Region, node: NodeId) -> Vec<String> {
+    pub(super) fn losses(self, region: &Region, node: NodeId, pins: &RegionPins) -> Vec<String> {
         let first = match self {
             Self::RemoveNode => format!("this removes node {node} from `{region}`"),
             Self::RemoveWitness => {
@@ -60,10 +91,26 @@ impl CutOff {
         let kit = "It replaces the kit and its authority, which ends every operator's certificate. \
             You get a new operator directory";
         let rekey = (self != Self::RemoveWitness).then_some(rekey);
-        [Some(first), rekey, Some(kit.into()), Some(SESSIONS.into())]
-            .into_iter()
-            .flatten()
-            .collect()
+        let others = pins.iter().filter(|it| *it.0 != node);
+        let others = Vec::from_iter(
+            others.map(|(node, pin)| format!("node {node} at {}", escape_text(&pin.cluster))),
+        );
+        let others = (!others.is_empty()).then(|| {
+            format!(
+                "The new keys go to {}. Go on only if these are yours, and not stolen",
+                others.join(", ")
+            )
+        });
+        [
+            Some(first),
+            rekey,
+            others,
+            Some(kit.into()),
+            Some(SESSIONS.into()),
+        ]
+        .into_iter()
+        .flatten()
+        .collect()
     }
 }
 
@@ -84,18 +131,75 @@ pub(super) fn judge(left: &Exposures, have_succeeded: bool) -> Vec<Remainder> {
             || entry.kind == SecretKind::Sessions && left.are_credentials_replaced()
     });
     let open = Vec::from_iter(open.map(|(entry, ..)| entry.name));
-    let open =
-        (have_succeeded && !open.is_empty()).then(|| Remainder::StillExposed(open.join(", ")));
-    let unchecked = left.unchecked.iter().map(|why| Remainder::Unchecked {
-        what: "the thief is locked out".into(),
-        why: kms_os::table::escape_text(why),
-    });
-    open.into_iter().chain(unchecked).collect()
+    let open = match open[..] {
+        _ if !have_succeeded => None,
+        [] => None,
+        ["node-key"] => Some(Remainder::OtherReport),
+        _ => Some(Remainder::StillExposed(open.join(", "))),
+    };
+    open.into_iter()
+        .chain(unchecked(left, "the thief is locked out"))
+        .collect()
+}
+
+pub(super) fn unchecked(exposed: &Exposures, what: &str) -> impl Iterator<Item = Remainder> {
+    exposed.unchecked.iter().map(|why| Remainder::Unchecked {
+        what: what.into(),
+        why: escape_text(why),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::{CutOff::*, *};
+
+    #[test]
+    fn a_stolen_node_cannot_deny_that_it_is_a_member() {
+        let list = |of, rank, members: &[NodeId]| MemberList {
+            of,
+            rank,
+            members: members.to_vec(),
+        };
+        for (lists, pinned, is_member) in [
+            (
+                vec![list(1, 9, &[2, 3]), list(2, 1, &[1, 2, 3])],
+                vec![],
+                true,
+            ),
+            (vec![list(1, 9, &[2, 3])], vec![1, 2, 3], true),
+            (
+                vec![
+                    list(1, 9, &[1, 2, 3]),
+                    list(2, 1, &[1, 2, 3]),
+                    list(3, 2, &[2, 3]),
+                ],
+                vec![2, 3],
+                false,
+            ),
+        ] {
+            assert_eq!(
+                members(1, lists.into_iter(), pinned.into_iter()).contains(&1),
+                is_member
+            );
+        }
+    }
+
+    #[test]
+    fn a_key_or_a_number_that_the_plan_has_not_shown_needs_proof() {
+        let pins = |keys: &[(NodeId, u8)]| {
+            let pin = |key| kms_admin::pins::MemberPin::new("a:1", kms_crypto::KeyPin::of(&[key]));
+            RegionPins::from_iter(keys.iter().map(|(node, key)| (*node, pin(*key))))
+        };
+        let planned = pins(&[(1, 1), (2, 2)]);
+        for (now, expected) in [
+            (&[(2, 2)][..], &[][..]),
+            (&[(1, 9), (2, 2)], &[(1, 9)]),
+            (&[(2, 2), (7, 1)], &[(7, 1)]),
+        ] {
+            assert_eq!(newcomers(&planned, pins(now)), pins(expected));
+        }
+        assert!(newcomers(&pins(&[]), planned).is_empty());
+    }
 
     #[test]
     fn a_node_counts_as_gone_only_if_it_is_known_to_be() {

@@ -18,7 +18,9 @@ use kms_types::Region;
 use std::path::Path;
 
 use super::key_of;
-use crate::{ProcedureError, delivery::Addressee, files, kit::Kit, pins};
+use crate::{
+    KeyError, ProcedureError, delivery::Addressee, files, kit::Kit, pins, thefts::Exposures,
+};
 
 /// The certificates that a replacement gives to the nodes.
 pub(super) struct NodeFiles<'a> {
@@ -28,6 +30,7 @@ pub(super) struct NodeFiles<'a> {
     pub(super) old_pem: &'a str,
     pub(super) output: &'a Path,
     pub(super) may_deliver: bool,
+    pub(super) exposures: &'a Exposures,
 }
 
 /// A member that has not stored the new authority could never again catch up from peers that have
@@ -114,6 +117,9 @@ impl NodeFiles<'_> {
         member: &Member,
         step: DeliveryStep,
     ) -> Result<(), ProcedureError> {
+        if self.exposures.lists_node_of(region) {
+            return Err(KeyError::ThiefMayBeMember(region.clone()).into());
+        }
         let read = |name| {
             let path = dir.join(name);
             read_to_string(&path).map_err(io_error("read", &path))
