@@ -87,22 +87,73 @@ def test_a_node_without_tls_refuses_other_addresses_than_loopback_and_names_the_
     assert "`allow_plaintext_api = true`" in said
 
 
-def test_backups_on_the_disk_of_a_reachable_nodes_data_are_an_alarm(binary, tmp_path):
-    with Production(tmp_path, {EAST: 1}) as site, socket.socket() as free:
-        [node] = site.nodes
+def alarms_when_reachable(site, *flags):
+    """Restarts the only node on an address that is not loopback's."""
+    [node] = site.nodes
+    with socket.socket() as free:
         free.bind(("", 0))
         port = free.getsockname()[1]
-        free.close()
-        at = ["--admin", f"{node.host}:{port}", *site.at(node)[2:]]
+    node.kill()
+    site.start(node, flags=["--listen-cluster", f"0.0.0.0:{port}", *flags])
+    return site.run("region", "status", "--admin", f"{node.host}:{port}", *site.at(node)[2:], check=False).stdout
 
-        def has_alarm():
-            node.kill()
-            site.start(node, flags=["--listen-cluster", f"0.0.0.0:{port}"])
-            return "allow_same_disk" in site.run("region", "status", *at, check=False).stdout
 
-        assert has_alarm()
-        node.config.write_text(node.config.read_text().replace("[backup]", "[backup]\nallow_same_disk = true"))
-        assert not has_alarm()
+def add_setting(node, table, line):
+    node.config.write_text(node.config.read_text().replace(table, f"{table}\n{line}"))
+
+
+def test_backups_on_the_disk_of_a_reachable_nodes_data_are_an_alarm(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        assert "allow_same_disk" in alarms_when_reachable(site)
+        add_setting(*site.nodes, "[backup]", "allow_same_disk = true")
+        assert "allow_same_disk" not in alarms_when_reachable(site)
+
+
+def test_a_passphrase_on_the_disk_of_a_reachable_nodes_root_key_is_an_alarm(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        [node] = site.nodes
+        site.run("root-key", "seal", "--kit", site.kit, "--new-passphrase-file", site.passphrase)
+        add_setting(node, "[backup]", "allow_same_disk = true")
+        flags = "--root-key-passphrase-file", site.passphrase
+        assert "passphrase is on the same file system" in alarms_when_reachable(site, *flags)
+        add_setting(node, "[root_key]", "allow_weak_seal = true")
+        assert "allow_weak_seal" not in alarms_when_reachable(site, *flags)
+
+
+def test_a_backup_directory_that_is_not_the_leaders_is_an_alarm(binary, tmp_path):
+    with Production(tmp_path, {EAST: 3}) as site:
+        node, own = site.nodes[2], site.path("own")
+        own.mkdir()
+        site.run("node", "transfer-leader", 1)
+        node.config.write_text(node.config.read_text().replace(str(site.backups), str(own)))
+        add_setting(node, "[backup]", "every_s = 1")
+        site.restart(node)
+        wait_until(lambda: "cannot find the leader's backups" in site.alarms(), "the alarm")
+        own.rename(site.path("moved"))
+        own.symlink_to(site.backups)
+        wait_until(lambda: not site.alarms(), "no alarm")
+
+
+def test_audit_records_that_no_query_reads_are_an_alarm(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        [node] = site.nodes
+        file = node.directory / "data" / "audit" / "audit-1.jsonl.0.unplaced"
+        file.touch()
+        site.restart(node)
+        assert file.name in site.fails("status")
+        file.unlink()
+        wait_until(lambda: not site.alarms(), "no alarm")
+
+
+def test_the_deletion_of_a_stopped_key_is_an_alarm(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        key = site.create_key(EAST)
+        site.kms(EAST).schedule_key_deletion(KeyId=key)
+        assert not site.alarms()
+        site.run("key", "stop", key)
+        assert "CancelKeyDeletion" in site.fails("status")
+        site.kms(EAST).cancel_key_deletion(KeyId=key)
+        assert not site.alarms()
 
 
 def request_through_proxy(site, source, claimed):

@@ -80,7 +80,7 @@ impl Admin {
                 .chain(clock::alarm(&state))
                 .chain(clock::peer_alarms(&state, self.group.record_time()))
                 .chain(super::stored_alarms::alarms(&state))
-                .chain(restricted.alarm())
+                .chain(restricted.alarms())
                 .chain(super::failover::alarms(&state))
                 .chain(exposed)
                 .collect(),

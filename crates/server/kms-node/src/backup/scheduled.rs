@@ -5,7 +5,7 @@
 //! here says, and no clock that somebody can set. A leader that is deposed goes on for a moment:
 //! what it writes is true, and named by what is in it.
 
-use kms_archive::{Archive, BoxError, Retention};
+use kms_archive::{Archive, BoxError, Location, Retention};
 use kms_crypto::RecoveryPublic;
 use kms_engine::{
     clock::Clock,
@@ -23,6 +23,7 @@ use super::{
     BackupWatch, LastBackup, NoDomainKey,
     audit_segment::AUDIT_DIRECTORY,
     domain_keys, read_recipient,
+    shared_folder::SharedFolderWatch,
     watch::LocationReport,
     writer::{ChainWriter, WriteError},
 };
@@ -52,6 +53,8 @@ pub(crate) struct BackupPlan {
     region: Region,
     pub(crate) recipients: Arc<[RecoveryPublic]>,
     retention: Retention,
+    /// The location is a directory that every node must see.
+    is_shared: bool,
     pub(crate) mode: RegionMode,
     pub(crate) watch: BackupWatch,
 }
@@ -79,6 +82,9 @@ impl BackupPlan {
             region: config.region.clone(),
             recipients: recipients.into(),
             mode: config.mode(),
+            is_shared: matches!(backup.to, Location::Folder(_))
+                && !backup.allow_same_disk
+                && config.local.is_none(),
             retention: Retention {
                 keep: backup.keep,
                 every_s: backup.every_s,
@@ -179,8 +185,25 @@ impl ScheduledBackups {
     /// Runs until it is dropped.
     pub(crate) async fn run(self) {
         let mut series = None;
+        let mut folder = None;
         loop {
             next_round(LOOK_EVERY).await;
+            let plan = &self.plan;
+            if plan.is_shared
+                && self
+                    .group
+                    .leader()
+                    .is_some_and(|it| it != self.group.node())
+            {
+                let state = self.group.applied().state.clone();
+                let every = Duration::from_secs(plan.retention.every_s);
+                folder
+                    .get_or_insert_with(SharedFolderWatch::new)
+                    .check(&plan.archive, &state, every)
+                    .await;
+            } else {
+                folder = None;
+            }
             if !self.group.is_leader() {
                 if series.take().is_some() {
                     self.plan.watch.end();

@@ -21,8 +21,8 @@ pub struct BackupConfig {
     /// leader do not count.
     #[serde(default = "two_days")]
     pub keep: NonZeroU32,
-    /// Accept a directory on the file system of `data_dir`, which is otherwise an alarm unless the
-    /// node listens on loopback. A lost disk then takes the backups with it.
+    /// Accept a directory that the nodes do not share, or that is on the file system of `data_dir`.
+    /// Both are otherwise an alarm, the second not on loopback. A lost disk then takes its backups.
     #[serde(default)]
     pub allow_same_disk: bool,
     /// The endpoint of an S3-compatible service, for example `https://minio.internal:9000`.

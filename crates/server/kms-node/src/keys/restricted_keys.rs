@@ -12,6 +12,8 @@ const MAX_LISTED_KEYS: usize = 100;
 #[derive(Default)]
 pub(crate) struct RestrictedKeys {
     pub(crate) stopped: BTreeSet<KeyId>,
+    /// Stopped, and scheduled for deletion.
+    expiring: BTreeSet<KeyId>,
     /// Only those that would be usable with a lease.
     pub(crate) lease_expired: BTreeSet<KeyId>,
 }
@@ -30,7 +32,14 @@ impl RestrictedKeys {
                 state.key_access(key.id),
                 state.region().map(|region| key.state(region)),
             ) {
-                (KeyAccess::Stopped, _) => _ = found.stopped.insert(key.id),
+                (KeyAccess::Stopped, key_state) => {
+                    found.stopped.insert(key.id);
+                    if let Some(KeyState::PendingDeletion | KeyState::PendingReplicaDeletion) =
+                        key_state
+                    {
+                        found.expiring.insert(key.id);
+                    }
+                }
                 (KeyAccess::LeaseExpired, Some(KeyState::Enabled | KeyState::Updating)) => {
                     found.lease_expired.insert(key.id);
                 }
@@ -61,13 +70,23 @@ impl RestrictedKeys {
         );
     }
 
-    /// A stop is an operator's decision, but a missing lease is an outage.
-    pub(crate) fn alarm(&self) -> Option<String> {
-        Some(format!(
-            "keys with a bound are refused for lack of a lease from a majority of Regions ({}, \
-             such as {}); check the links between Regions",
-            self.lease_expired.len(),
-            self.lease_expired.first()?
-        ))
+    /// A stop is an operator's decision, but a missing lease is an outage. A deletion may be the
+    /// work of whoever the stop is against.
+    pub(crate) fn alarms(&self) -> impl Iterator<Item = String> {
+        let lease = self.lease_expired.first().map(|key| {
+            format!(
+                "keys with a bound are refused for lack of a lease from a majority of Regions ({}, \
+                 such as {key}); check the links between Regions",
+                self.lease_expired.len(),
+            )
+        });
+        let deletion = self.expiring.first().map(|key| {
+            format!(
+                "stopped keys are scheduled for deletion ({}, such as {key}); call \
+                 CancelKeyDeletion, or `meridian key resume` if you want the deletion",
+                self.expiring.len(),
+            )
+        });
+        lease.into_iter().chain(deletion)
     }
 }

@@ -377,7 +377,7 @@ fn read_attestation_root(path: &Path) -> Result<Vec<u8>, NodeError> {
     kms_pki::certificate_from_pem(&text).ok_or_else(|| fail("no PEM certificate".into()))
 }
 
-fn audit_directory(config: &NodeConfig) -> PathBuf {
+pub(super) fn audit_directory(config: &NodeConfig) -> PathBuf {
     config.data_dir.join("audit")
 }
 

@@ -34,8 +34,8 @@ use crate::{
         backups::AuditBackups, countersigned::Countersigning, feed::AuditFeed, files::AuditFiles,
         mirror::AuditMirror, outbox::AuditOutbox, service_events::AuditWriter,
     },
-    backup::{ScheduledBackups, same_disk},
-    host::set_aside,
+    backup::ScheduledBackups,
+    host::{hazards, set_aside},
     keys::{access_keys::AccessKeys, credentials::ConfiguredCredentials, domain_keys::Rewrapping},
     rates::Rates,
     region::{directory_watch::DirectoryWatch, metrics::RegionMetrics},
@@ -152,7 +152,9 @@ impl Node {
         let admin = Arc::new(self.admin(region.handle.clone(), configured, access_keys.clone()));
         let alarms = Arc::<AlarmCount>::default();
         tasks.add_endless(admin.clone().count_alarms(alarms.clone()));
-        tasks.add_endless(same_disk::watch(Arc::new(self.config.clone())));
+        tasks.add_endless(hazards::watch(Arc::new(self.config.clone())));
+        let audit_directory = super::open::audit_directory(&self.config);
+        tasks.add_endless(hazards::watch_unplaced_records(audit_directory));
         let services = Services {
             elections: self.group.elections().clone(),
             raft: self.group.raft().clone(),

@@ -65,6 +65,31 @@ pub fn is_in_memory(path: &Path) -> io::Result<bool> {
     Ok(MAGIC_NUMBERS.contains(&(rustix::fs::statfs(path)?.f_type as u32)))
 }
 
+/// Returns `true` if this process's memory can be written to a disk.
+pub fn may_swap() -> io::Result<bool> {
+    let read = |path: &Path| fs::read_to_string(path);
+    let groups = read("/proc/self/cgroup".as_ref())?;
+    let limit = |group: &Path| {
+        read(
+            &Path::new("/sys/fs/cgroup")
+                .join(group)
+                .join("memory.swap.max"),
+        )
+        .ok()
+    };
+    Ok(is_swap_open(&read("/proc/swaps".as_ref())?, &groups, limit))
+}
+
+fn is_swap_open(swaps: &str, groups: &str, limit: impl Fn(&Path) -> Option<String>) -> bool {
+    let own = groups.lines().find_map(|it| it.strip_prefix("0::/"));
+    let mut limits = Path::new(own.unwrap_or_default())
+        .ancestors()
+        .filter_map(limit);
+    // The first line is a heading, and zram is memory.
+    swaps.lines().skip(1).any(|it| !it.starts_with("/dev/zram"))
+        && limits.all(|it| it.trim() != "0")
+}
+
 /// Returns `true` if files there end at a reboot, or with the container that holds them.
 pub fn is_ephemeral(path: &Path) -> io::Result<bool> {
     const OVERLAY: u32 = 0x794c_7630;
@@ -147,5 +172,43 @@ pub fn notify_service_manager(state: ServiceState) {
     };
     if let Err(error) = sd_notify::notify(&[message]) {
         tracing::warn!(%error, "cannot notify the service manager at NOTIFY_SOCKET");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_reaches_a_disk_unless_there_is_no_swap_or_a_cgroup_forbids_it() {
+        for (device, closed, expected) in [
+            ("", None, false),
+            ("/dev/zram0 partition", None, false),
+            ("/swapfile file", None, true),
+            ("/swapfile file", Some("other.slice"), true),
+            (
+                "/swapfile file",
+                Some("system.slice/meridian.service"),
+                false,
+            ),
+            ("/swapfile file", Some("system.slice"), false),
+            ("/swapfile file", Some(""), false),
+        ] {
+            let limit = |group: &Path| {
+                Some(
+                    if group.to_str() == closed {
+                        "0\n"
+                    } else {
+                        "max\n"
+                    }
+                    .into(),
+                )
+            };
+            let swaps = format!("Filename Type\n{device}");
+            assert_eq!(
+                is_swap_open(&swaps, "0::/system.slice/meridian.service\n", limit),
+                expected
+            );
+        }
     }
 }

@@ -62,6 +62,11 @@ pub fn is_in_memory(_path: &Path) -> io::Result<bool> {
     unsupported("a RAM disk looks like any other disk")
 }
 
+/// macOS always encrypts its swap.
+pub fn may_swap() -> io::Result<bool> {
+    Ok(false)
+}
+
 pub fn is_ephemeral(path: &Path) -> io::Result<bool> {
     is_in_memory(path)
 }

@@ -132,6 +132,7 @@ pub(super) fn omitted(config: &NodeConfig) -> Vec<String> {
     let has_tokens = |RootKeyConfig {
                           file: _,
                           passphrase_file: _,
+                          allow_weak_seal: _,
                           passphrase: _,
                           tokens,
                       }: &_| !tokens.is_empty();
