@@ -2,6 +2,7 @@
 
 import configparser
 import dataclasses
+import errno
 import itertools
 import json
 import os
@@ -9,11 +10,12 @@ import pathlib
 import random
 import re
 import shutil
+import socket
 import subprocess
 import time
 import tomllib
 import urllib.request
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Self
 
 import boto3
@@ -26,6 +28,22 @@ from harness.cluster import wait_until
 EAST, WEST, WITNESS, SOUTH = "us-east-1", "eu-west-1", "eu-central-1", "ap-south-1"
 SESSION = boto3.session.Session()
 AccessKey = tuple[str, ...]
+
+
+def claim_subnets() -> Iterator[str]:
+    """Yields networks of loopback that no other deployment has for as long as the iterator lives."""
+    # Not from the seed: tests with one seed run at the same time.
+    draw = random.SystemRandom()
+    while True:
+        subnet = f"127.{draw.randrange(150, 250)}.{draw.randrange(240)}"
+        with socket.socket(type=socket.SOCK_DGRAM) as claim:
+            try:
+                claim.bind((f"{subnet}.1", 8101))
+            except OSError as error:
+                if error.errno != errno.EADDRINUSE:
+                    raise
+            else:
+                yield subnet
 
 
 def outcome(call: Callable[..., Any], **request: Any) -> str:
@@ -105,11 +123,8 @@ class Production:
         self.execute: Callable[[list[str], dict[str, str]], subprocess.CompletedProcess[str]] = execute
         # Earlier releases lack some of the barrier's metrics.
         self.settles = settle and binary == settings.BINARY
-        # Not from the seed: tests with one seed run at the same time.
-        draw = random.SystemRandom()
-        prefix = f"127.{draw.randrange(150, 250)}"
-        subnets = itertools.count(draw.randrange(240))
-        self.hosts = (f"{prefix}.{subnet}.{n}" for subnet in subnets for n in range(1, 255))
+        subnets = claim_subnets()
+        self.hosts = (f"{subnet}.{n}" for subnet in subnets for n in range(1, 255))
         self.names = itertools.count(1)
         self.backups = root / "backups"
         self.backups.mkdir()
