@@ -137,20 +137,25 @@ def test_a_routine_job_gives_a_reported_thief_nothing(site):
     name = site.root_key[0]
     for job in (["root-key", "rotate"], ["cert", "renew"], ["secrets", "--replace", name, "--confirm", name]):
         assert "meridian theft" in site.fails(*job, "--kit", site.kit)
-    assert not list(site.output.glob("*/delivered"))
     replace = ["kit", "replace", "--kit", site.kit, "--output", site.path("kit"), "--confirm", "retire"]
-    assert "meridian theft" in site.fails(*replace) and not list(site.output.glob(f"{EAST}*/delivered"))
+    assert "meridian theft" in site.fails(*replace) and not list(site.output.glob("*/delivered"))
+    command, output = theft(site, steal(site, site.nodes[2]))
+    assert f"node 2 at {site.nodes[1].address}" in site.fails(*command[:-2])
+    assert "`meridian secrets --acknowledge node-key`" in site.fails(*command)
+    follow(site, output)
+    site.run("secrets", "--acknowledge", "node-key", check=False)
+    site.run(*command)
 
 
-def test_an_earlier_report_of_the_theft_is_closed_by_the_command_that_is_named(binary, tmp_path):
-    with Production(tmp_path, {EAST: 3}) as site:
+def test_a_rekey_after_a_report_lists_what_was_made_in_between(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
         site.fails("secrets", "--stolen-node", EAST)
-        command, output = theft(site, steal(site, site.nodes[2]))
-        assert f"node 2 at {site.nodes[1].address}" in site.fails(*command[:-2])
-        assert "`meridian secrets --acknowledge node-key`" in site.fails(*command)
-        follow(site, output)
+        _, access_key = site.create_user(EAST)
+        site.kms(EAST).disable_key(KeyId=site.create_key(EAST))
         site.run("secrets", "--acknowledge", "node-key", check=False)
-        site.run(*command)
+        rekeyed = site.json("region", "rekey", EAST, "--kit", site.kit, "--confirm", EAST)
+        assert listed(rekeyed)["access-key"] == [access_key[0]] and "enable and rotate it" in str(rekeyed)
+        assert not {"node-key", "signing-key", "root-key"} & set(listed(rekeyed))
 
 
 def test_a_member_that_has_joined_since_the_plan_gets_no_secret_without_proof(binary, tmp_path):

@@ -12,6 +12,7 @@ use kms_admin::{
 };
 use kms_failover::risk::secrets::SecretKind;
 use kms_types::Region;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -106,6 +107,19 @@ impl Rekey<'_> {
             let name = region.to_string();
             return Err(ConfirmError::Other { typed, name }.into());
         }
+        let theft = Theft::of_node(region, &prepared.status);
+        let exposed = Exposures::recorded(access).await;
+        // The thief may also have what was made between the report and now.
+        if exposed.lists_signing_key_of(region) && !exposed.lists_node_of(region) {
+            let mut reports = BTreeSet::new();
+            thefts::report_noted(access, theft, |id| {
+                reports.insert(id);
+                Ok(())
+            })
+            .await?;
+            // Otherwise the job refuses, and names the command that does this.
+            thefts::acknowledge_removal(access, reports).await;
+        }
         let job = KeyDelivery {
             access,
             region: Some(region),
@@ -114,7 +128,6 @@ impl Rekey<'_> {
             change: KeyChange::Rekey,
         };
         let ChangeReport { steps, remainders } = job.run().await?;
-        let theft = Theft::of_node(region, &prepared.status);
         let secrets = theft.remaining(access, false).await;
         Ok(RekeyReport {
             steps,

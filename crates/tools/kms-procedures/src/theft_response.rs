@@ -254,6 +254,10 @@ impl TheftResponse<'_> {
         let step = self.next_step(access, region, node, journal).await;
         // Without its key, the node cannot be told from a successor with its number.
         if journal.is_cut_off && (step == CutOff::Gone || journal.key.is_none()) {
+            // A member that was down may only now have reported one.
+            if !self.replacement.is_begun() {
+                check_newcomers(access, region, node, &journal.pins).await?;
+            }
             return Ok(());
         }
         if !journal.is_reported || step != CutOff::Gone {
@@ -297,7 +301,7 @@ impl TheftResponse<'_> {
         {
             return Err(ProcedureError::StolenNodeStays(node));
         }
-        check_newcomers(access, region, &journal.pins).await?;
+        check_newcomers(access, region, node, &journal.pins).await?;
         report.steps.extend(removal.steps);
         // A stolen node rarely hands over its audit log, and no repetition could change that.
         for remainder in removal.remainders {
@@ -451,12 +455,24 @@ fn pinned_key(access: &Access, region: &Region, node: NodeId) -> Option<String> 
 async fn check_newcomers(
     access: &Access,
     region: &Region,
+    stolen: NodeId,
     planned: &Pins,
 ) -> Result<(), ProcedureError> {
+    let seen = access.observe().await.unwrap_or_default();
+    let views = seen
+        .views_of(region.as_str())
+        .filter(|it| it.node != stolen);
+    let listed = views.flat_map(|it| &it.members).map(|it| it.node);
     let pinned = access.operator().pins().get().of(region);
-    for (node, pin) in plan::newcomers(&planned.of(region), pinned) {
-        let client = access.operator().connect(&pin.cluster).await;
-        if !client.is_ok_and(|it| it.server().key == pin.key() && planned.is_new(it.server())) {
+    for node in plan::newcomers(&planned.of(region), &pinned, listed) {
+        let is_proven = match pinned.get(&node) {
+            Some(pin) => {
+                let client = access.operator().connect(&pin.cluster).await;
+                client.is_ok_and(|it| it.server().key == pin.key() && planned.is_new(it.server()))
+            }
+            None => false,
+        };
+        if !is_proven {
             return Err(ProcedureError::UnplannedMember(region.clone(), node));
         }
     }

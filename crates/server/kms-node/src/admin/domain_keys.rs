@@ -7,7 +7,7 @@ use kms_engine::{entropy::OsEntropy, keyring::RegionKeyRing};
 use kms_failover::risk::exposure::has_old_material;
 use kms_rootkey::{Opener, WrittenShare};
 use kms_state::{Command, Key, State};
-use kms_types::{Entropy, KeyArn, KeyOrigin, KeySpec, Region, Timestamp};
+use kms_types::{Entropy, KeyArn, KeyOrigin, KeySpec, KeyState, Region, Timestamp};
 use zeroize::Zeroizing;
 
 use super::{Admin, Reply, done, parse};
@@ -168,7 +168,12 @@ fn advice(key: &Key, since: Timestamp, region: &Region) -> Option<String> {
     };
     Some(match (key.spec, key.origin) {
         (KeySpec::SymmetricDefault, KeyOrigin::AwsKms) => {
-            format!("rotate it{elsewhere}: aws kms rotate-key-on-demand")
+            let enable = if key.state(region) == KeyState::Disabled {
+                "enable and "
+            } else {
+                ""
+            };
+            format!("{enable}rotate it{elsewhere}: aws kms rotate-key-on-demand")
         }
         (KeySpec::SymmetricDefault, KeyOrigin::External) => {
             format!("import new material{elsewhere}, and rotate it")

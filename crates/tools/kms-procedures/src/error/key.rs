@@ -92,7 +92,8 @@ pub enum KeyError {
     Witness(Region),
     #[error(
         "a node of `{0}` is reported as stolen, and the thief could get the new secrets: run \
-         `meridian theft`"
+         `meridian theft`. If you have removed that node, `meridian secrets --acknowledge \
+         node-key` is enough"
     )]
     ThiefMayBeMember(Region),
     #[error(

@@ -190,6 +190,12 @@ impl KitReplacement<'_> {
         let registered = roots.max_by_key(|root| root.version);
         let contacts = leaders.contacts().await?;
         let path = self.output.join(FILE);
+        // Once some Regions have new certificates, `theft` could not replace the old kit.
+        let exposures = Exposures::recorded(access).await;
+        let mut regions = leaders.0.iter().map(|it| &it.view.region);
+        if let Some(robbed) = regions.find(|it| exposures.lists_node_of(it)) {
+            return Err(crate::KeyError::ThiefMayBeMember(robbed.clone()).into());
+        }
         if !path.exists() {
             // Each member's key gets a certificate, and its host a new issuer.
             for RegionLeader { client, view } in &mut leaders.0 {

@@ -44,11 +44,19 @@ pub(super) fn members<R: Ord + Copy>(
 }
 
 /// Returns the members whose keys the plan has not shown. First pins have their own proof.
-pub(super) fn newcomers(planned: &RegionPins, mut pinned: RegionPins) -> RegionPins {
-    pinned.retain(|node, pin| {
-        !planned.is_empty() && planned.get(node).is_none_or(|it| it.key() != pin.key())
-    });
-    pinned
+pub(super) fn newcomers(
+    planned: &RegionPins,
+    pinned: &RegionPins,
+    listed: impl Iterator<Item = NodeId>,
+) -> BTreeSet<NodeId> {
+    let is_new = |node: &NodeId| match planned.get(node) {
+        Some(before) => pinned.get(node).is_some_and(|it| it.key() != before.key()),
+        None => !planned.is_empty(),
+    };
+    listed
+        .chain(pinned.keys().copied())
+        .filter(is_new)
+        .collect()
 }
 
 impl CutOff {
@@ -191,14 +199,18 @@ mod tests {
             RegionPins::from_iter(keys.iter().map(|(node, key)| (*node, pin(*key))))
         };
         let planned = pins(&[(1, 1), (2, 2)]);
-        for (now, expected) in [
-            (&[(2, 2)][..], &[][..]),
-            (&[(1, 9), (2, 2)], &[(1, 9)]),
-            (&[(2, 2), (7, 1)], &[(7, 1)]),
+        for (pinned, listed, expected) in [
+            (&[(2, 2)][..], vec![1, 2], None),
+            (&[(1, 9), (2, 2)], vec![], Some(1)),
+            (&[(2, 2), (7, 1)], vec![2, 7], Some(7)),
+            (&[(2, 2)], vec![2, 7], Some(7)),
         ] {
-            assert_eq!(newcomers(&planned, pins(now)), pins(expected));
+            assert_eq!(
+                newcomers(&planned, &pins(pinned), listed.into_iter()),
+                BTreeSet::from_iter(expected)
+            );
         }
-        assert!(newcomers(&pins(&[]), planned).is_empty());
+        assert!(newcomers(&pins(&[]), &planned, 1..3).is_empty());
     }
 
     #[test]
