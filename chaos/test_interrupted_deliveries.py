@@ -70,7 +70,9 @@ class Job:
         self.site.start(*nodes, wait=False)
         if shares := sorted(self.output.glob("*.share")):
             flags = [word for share in shares for word in ("--share", share)]
-            self.site.run("root-key", "unlock", *flags[:4], check=False)
+            unlock = ["root-key", "unlock", *flags[:4]]
+            # A node that still has the clear key is ready without this, and may not listen yet.
+            wait_until(lambda: self.site.run(*unlock, check=False).returncode == 0, "every node is unlocked")
         self.site.wait_ready(*nodes)
         for node in nodes:
             kms = self.site.kms(node, self.user)
@@ -91,6 +93,8 @@ class Job:
             assert len(after["root_keys"]) == 1 and after["root_keys"] != self.before["root_keys"]
         if self.name in ("passphrase", "shares", "token"):
             assert key_lines(site.root) == self.clear
+            for node in site.nodes:
+                (node.directory / "root.key").unlink()
         # A backup has failed if the leader was locked.
         wait_until(lambda: all("stolen secrets" in it for it in site.view(EAST)["alarms"]), "no other alarm")
 

@@ -81,7 +81,10 @@ def test_a_seal_retires_the_clear_key_and_later_keys_need_no_shares(alone):
     assert "keep them" in site.fails(*seal)
     assert site.view(EAST)["root_keys"] == sealed and all(path.read_text() == text for path, text in written.items())
     site.run(*rotate(site))
-    assert key_lines(site.output) == clear and not site.alarms()
+    assert key_lines(site.output) == clear and "shred" in site.fails("status")
+    for node in site.nodes:
+        (node.directory / "root.key").unlink()
+    wait_until(lambda: not site.alarms(), "no alarm")
 
     node = site.nodes[2]
     node.kill()
@@ -237,6 +240,8 @@ def test_a_sealed_model_from_before_a_delivery_needs_the_kit(binary, tmp_path):
         site.run(*rotate(site))
         prepare = ["node", "prepare", 2, "--host", "127.0.0.2", "--like", model, "--output", site.path("new")]
         assert "pass --kit" in site.fails(*prepare, "--ca-dir", unpacked)
+        other = shutil.copytree(site.operator, site.path("other"), ignore=shutil.ignore_patterns("saved-keys"))
+        assert "may predate" in site.fails(*prepare, "--kit", site.kit, operator=other)
         site.run(*prepare, "--kit", site.kit)
 
 

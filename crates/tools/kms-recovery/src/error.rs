@@ -186,7 +186,8 @@ pub enum RecoveryError {
     RehearsalFailed(Vec<String>),
     #[error("`{}` is out of date: take the directory of a running node of the Region", .0.display())]
     OutdatedFile(PathBuf),
-    #[error("`{}` is sealed, and may predate the Region's delivered keys: pass --kit", .0.display())]
+    #[error("`{}` is sealed, and may predate the Region's delivered key: pass --kit, with the \
+         operator directory that has delivered it, or after `meridian root-key rotate --kit`", .0.display())]
     MayBeOutdated(PathBuf),
     #[error("the Region does not accept this authority ({0}): use the current recovery kit")]
     AuthorityRefused(String),

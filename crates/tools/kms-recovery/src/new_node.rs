@@ -84,15 +84,6 @@ pub async fn prepare(access: &Access, args: &NewNode<'_>) -> Result<PreparedNode
         checked.map_err(|error| RecoveryError::AuthorityRefused(kms_os::error::explain(&error)))?;
     }
 
-    // Nobody has opened it, so only the saved copy can tell whether a delivery has replaced it.
-    if let Some(root_key) = &like.root_key
-        && args.saved.is_none()
-        && SavedSecrets::exist(access, &like.region)
-        && FileProvider::new(&root_key.file).is_sealed()?
-    {
-        return Err(RecoveryError::MayBeOutdated(root_key.file.clone()));
-    }
-
     let own = Member {
         id: args.node,
         cluster: with_port(args.host, like.listen.cluster.port()),
@@ -124,7 +115,7 @@ pub async fn prepare(access: &Access, args: &NewNode<'_>) -> Result<PreparedNode
         authority
             .issue_issuer(&like.region, now())?
             .write(dir, "issuer")?;
-        write_keys(dir, args, &status)?;
+        write_keys(dir, args, &status, &view)?;
         note = write_api_certificate(dir, args, &view)?;
         write_config(dir, args, &view, &members)
     })?;
@@ -136,6 +127,7 @@ fn write_keys(
     dir: &Path,
     args: &NewNode<'_>,
     status: &messages::NodeStatus,
+    view: &DeploymentView,
 ) -> Result<(), RecoveryError> {
     let like = args.like;
     let saved = args
@@ -161,6 +153,10 @@ fn write_keys(
         };
         if !file.is_sealed()? && !file.root_keys()?.iter().any(opens) {
             return outdated(file.path());
+        }
+        // Nobody has opened it, and a delivery leaves the operator's copies as they were.
+        if file.is_sealed()? && view.reply.is_root_key_delivered {
+            return Err(RecoveryError::MayBeOutdated(file.path().to_owned()));
         }
         copy(file.path(), &dir.join("root.key"))?;
     }

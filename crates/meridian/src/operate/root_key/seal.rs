@@ -31,6 +31,7 @@ pub(super) async fn run(args: &SealArgs) -> Result<(), Failure> {
     say::answer(args.region.json, &json!({ "summary": summary }), || {
         report.steps.iter().for_each(|step| say!("{step}"));
         say!("The root key is sealed: a node that restarts must be unlocked.");
+        say!("`meridian status` names each earlier key file that you must delete.");
         print_shares(args);
     });
     Ok(Remainder::conclude(&report.remainders)?)

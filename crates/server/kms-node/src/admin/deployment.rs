@@ -141,6 +141,8 @@ impl Admin {
             certificate: self.certificates.presented(),
             tls_files: tls_files(&self.config.tls, &self.certificates.files()),
             credentials: self.access_keys.configured.ids().cloned().collect(),
+            is_root_key_delivered: self.config.current_root_key().as_ref()
+                != self.config.root_key.as_ref().map(|it| &it.file),
             delivery_challenge: self.challenge.get().into(),
             delivery_obstacle: self.check_takes_deliveries(state).err().unwrap_or_default(),
             api_certificate: api_certificate

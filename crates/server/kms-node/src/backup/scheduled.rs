@@ -184,26 +184,33 @@ impl Series {
 impl ScheduledBackups {
     /// Runs until it is dropped.
     pub(crate) async fn run(self) {
-        let mut series = None;
+        // Apart, because a listing on a stalled volume must not delay the leader's alarm.
+        tokio::join!(self.lead(), self.follow());
+    }
+
+    async fn follow(&self) {
+        let Self { group, plan, .. } = self;
+        let every = Duration::from_secs(plan.retention.every_s);
+        if !plan.is_shared {
+            return;
+        }
         let mut folder = None;
         loop {
             next_round(LOOK_EVERY).await;
-            let plan = &self.plan;
-            if plan.is_shared
-                && self
-                    .group
-                    .leader()
-                    .is_some_and(|it| it != self.group.node())
-            {
-                let state = self.group.applied().state.clone();
-                let every = Duration::from_secs(plan.retention.every_s);
-                folder
-                    .get_or_insert_with(SharedFolderWatch::new)
-                    .check(&plan.archive, &state, every)
-                    .await;
+            if group.leader().is_some_and(|it| it != group.node()) {
+                let state = group.applied().state.clone();
+                let watch = folder.get_or_insert_with(SharedFolderWatch::new);
+                watch.check(&plan.archive, &state, every).await;
             } else {
                 folder = None;
             }
+        }
+    }
+
+    async fn lead(&self) {
+        let mut series = None;
+        loop {
+            next_round(LOOK_EVERY).await;
             if !self.group.is_leader() {
                 if series.take().is_some() {
                     self.plan.watch.end();

@@ -7,11 +7,14 @@ use kms_types::Timestamp;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::watch::LATE_AFTER;
 use crate::telemetry::task_alarms;
 
 const TASK: &str = "find the leader's backups";
-const CHECK_EVERY: Duration = Duration::from_secs(60);
+/// The leader backs up every entry within a minute, and NFS may cache a listing for another.
+const MAX_LAG: Duration = Duration::from_secs(130);
+/// The time that a new leader has for its first backup.
+const GRACE: Duration = Duration::from_secs(70);
+const CHECK_EVERY: Duration = Duration::from_secs(20);
 /// An alarm should end soon after its cause.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
 
@@ -31,7 +34,7 @@ impl SharedFolderWatch {
         }
     }
 
-    /// The leader has as long for its first backup as between two full ones, or `LATE_AFTER`.
+    /// `every` is the interval of full backups.
     pub(super) async fn check(&mut self, archive: &Archive, state: &State, every: Duration) {
         let now = Instant::now();
         let Some(region) = state.region().filter(|_| now >= self.next) else {
@@ -51,7 +54,7 @@ impl SharedFolderWatch {
             self.next = now + CHECK_EVERY;
             self.found = self.next;
             task_alarms::clear(TASK);
-        } else if now >= self.found + LATE_AFTER.min(every + AGAIN_AFTER) {
+        } else if now >= self.found + GRACE.min(every + AGAIN_AFTER) {
             let advice = format!(
                 "`{}` has no recent backup of this Region. If the leader writes them, mount its \
                  directory here too. If you copy them away, set `allow_same_disk = true` in [backup]",
@@ -68,9 +71,9 @@ impl Drop for SharedFolderWatch {
     }
 }
 
-/// Region time advances only with log entries, and the leader backs those up within a minute.
+/// Region time advances only with log entries.
 fn is_current(newest: Option<Timestamp>, now: Timestamp) -> bool {
-    newest.is_some_and(|it| Duration::from_millis(now.millis_since(it)) < LATE_AFTER)
+    newest.is_some_and(|it| Duration::from_millis(now.millis_since(it)) < MAX_LAG)
 }
 
 #[cfg(test)]

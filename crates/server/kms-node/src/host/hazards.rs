@@ -2,7 +2,7 @@
 //! query reads.
 
 use kms_archive::Location;
-use kms_os::platform::{is_in_memory, may_swap};
+use kms_os::platform::{is_ephemeral, is_in_memory, may_swap};
 use kms_rootkey::FileProvider;
 use std::{
     fs, io,
@@ -67,9 +67,10 @@ fn backups_with_data(config: &NodeConfig) -> io::Result<Option<&'static str>> {
         return Ok(None);
     };
     Ok(
-        (are_on_one_device(dir, &config.data_dir)? || is_in_memory(dir)?).then_some(
-            "the backup directory is in memory or on the data directory's file system. Mount other \
-         storage there. If you copy it away, set `allow_same_disk = true` in [backup]",
+        (are_on_one_device(dir, &config.data_dir)? || is_ephemeral(dir)?).then_some(
+            "the backup directory is in memory, in a container's layer or on the data directory's file \
+         system. Mount storage there that the Region's nodes share. If you copy it away, set \
+         `allow_same_disk = true` in [backup]",
         ),
     )
 }
@@ -80,8 +81,10 @@ fn weak_seal(config: &NodeConfig) -> io::Result<Option<&'static str>> {
         return Ok(None);
     };
     let is_beside = |passphrase: &PathBuf| {
-        are_on_one_device(passphrase, &file).unwrap_or(false)
-            && !is_in_memory(passphrase).unwrap_or(false)
+        // A container's layer is on its host's disk.
+        let is_local = are_on_one_device(passphrase, &file).unwrap_or(false)
+            || is_ephemeral(passphrase).unwrap_or(false);
+        is_local && !is_in_memory(passphrase).unwrap_or(false)
     };
     Ok(
         if !FileProvider::new(&file)
@@ -91,13 +94,14 @@ fn weak_seal(config: &NodeConfig) -> io::Result<Option<&'static str>> {
             None
         } else if root_key.passphrase_file.iter().any(is_beside) {
             Some(
-                "its passphrase is on the same file system. Keep that in memory, as a systemd \
-             credential is, or set `allow_weak_seal = true` in [root_key]",
+                "its passphrase is on the same file system. Remove it, and use `meridian root-key \
+             unlock`, or systemd's `LoadCredentialEncrypted=` with a TPM. Or set `allow_weak_seal \
+             = true` in [root_key]",
             )
         } else {
             may_swap()?.then_some(
-            "the host may swap this node's memory. Set the `memory.swap.max` of its cgroup to 0. If \
-             swap is encrypted, set `allow_weak_seal = true` in [root_key]",
+            "the host may swap this node's memory. Turn swap off, or set the `memory.swap.max` of \
+             its cgroup to 0. If swap is encrypted, set `allow_weak_seal = true` in [root_key]",
         )
         },
     )

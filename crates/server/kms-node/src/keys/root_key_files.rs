@@ -5,7 +5,11 @@ use kms_crypto::{RecipientId, RootKey};
 use kms_engine::entropy::OsEntropy;
 use kms_os::file::read_secret_verbatim;
 use kms_rootkey::{FileProvider, Opener, RootKeyError, RootKeyProvider, RootKeys, Seal};
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 use zeroize::Zeroizing;
 
 use crate::config::delivered::{Delivered, ROOT_KEY};
@@ -167,6 +171,14 @@ impl RootKeyFiles {
             .flat_map(RootKeys::iter)
             .map(|it| it.recipient())
             .collect()
+    }
+
+    /// Returns a file that has a key without a seal.
+    pub(super) fn clear_file(&self) -> Option<PathBuf> {
+        let mut paths = self.in_order().into_iter().map(FileProvider::path);
+        paths
+            .find(|it| FileProvider::new(it).root_keys().is_ok())
+            .map(Path::to_owned)
     }
 
     /// Stores `new` in front of the keys that are `enrolled`, and lets that file lead.

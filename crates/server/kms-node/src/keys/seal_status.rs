@@ -25,6 +25,7 @@ struct Seen {
     is_sealed: Option<bool>,
     is_locked: bool,
     clear: BTreeSet<RecipientId>,
+    clear_file: Option<PathBuf>,
 }
 
 impl SealStatus {
@@ -45,7 +46,9 @@ impl SealStatus {
         let clear = files.clear_keys();
         let is_sealed = files.leading().is_sealed().ok();
         let is_locked = files.is_locked();
+        let clear_file = files.clear_file();
         let mut seen = self.seen.lock();
+        seen.clear_file = clear_file;
         seen.is_locked = is_locked;
         seen.is_sealed = is_sealed.or(seen.is_sealed);
         if !clear.is_subset(&seen.clear) {
@@ -69,15 +72,20 @@ impl SealStatus {
 
     pub(super) fn alarm(&self, state: &State) -> Option<String> {
         let seen = self.seen.lock();
-        let exposed = state
-            .root_keys()
-            .into_iter()
-            .find(|it| seen.clear.contains(it))?;
-        (seen.is_sealed == Some(true)).then(|| {
-            format!(
+        if seen.is_sealed != Some(true) {
+            return None;
+        }
+        let mut in_use = state.root_keys().into_iter();
+        Some(match in_use.find(|it| seen.clear.contains(it)) {
+            Some(exposed) => format!(
                 "root key {exposed} has a seal, but was stored in clear before. Copies from that \
                  time open the Region: run `meridian root-key rotate`"
-            )
+            ),
+            None => format!(
+                "`{}` has a retired root key in clear, which opens the key material in earlier log \
+                 entries. The node does not need that file: delete it with `shred -u`",
+                seen.clear_file.as_ref()?.display()
+            ),
         })
     }
 }
