@@ -123,6 +123,13 @@ fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> Reply<T> {
 impl Admin {
     /// Proposes a change of the Region's own state.
     async fn change(&self, command: Command) -> Reply<()> {
+        match self.propose(command).await? {
+            Outcome::Refused(refusal) => Err(AdminError::Refused(refusal.to_string())),
+            _ => Ok(()),
+        }
+    }
+
+    async fn propose(&self, command: Command) -> Reply<Outcome> {
         let entropy: &mut dyn Entropy = &mut OsEntropy;
         let proposal = Proposal {
             id: ProposalId::from_random(entropy.array()),
@@ -132,11 +139,8 @@ impl Admin {
             expect: None,
             command,
         };
-        match self.group.propose(proposal).await {
-            Ok(Outcome::Refused(refusal)) => Err(AdminError::Refused(refusal.to_string())),
-            Ok(_) => Ok(()),
-            Err(error) => Err(AdminError::Unavailable(error.to_string())),
-        }
+        let outcome = self.group.propose(proposal).await;
+        outcome.map_err(|error| AdminError::Unavailable(error.to_string()))
     }
 
     /// A node that the Region was configured with need not be told where it is.

@@ -11,7 +11,7 @@ use kms_failover::risk::exposure::{keys_to_rotate, lockout_time};
 use kms_ops::iam::{ConfiguredSecret, SecretStanding};
 use kms_os::error::explain;
 use kms_rootkey::{RootKeys, Seal};
-use kms_state::{Level, State, decode};
+use kms_state::{Level, Outcome, Refusal, State, decode};
 use kms_types::{Entropy, KeyId};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -27,6 +27,7 @@ const KEYS_PER_DELIVERY: usize = 200;
 const LOCKOUT_WAIT: Duration = Duration::from_secs(5);
 /// A multi-Region key rotates once each of its Regions has the new material.
 const ROTATION_WAIT: Duration = Duration::from_secs(10);
+const REPLACEMENT_WAIT: Duration = Duration::from_secs(5);
 const ROTATION_PAUSE: Duration = Duration::from_millis(50);
 
 /// Makes a signed delivery good for one node and one use.
@@ -108,7 +109,7 @@ impl Admin {
                     stored.map_err(|error| AdminError::Refused(explain(&*error)))?;
                 }
                 Delivery::Credential { id, secret } => {
-                    self.replace_secret(&state, &id, secret.as_ref()).await?;
+                    self.replace_secret(&id, secret.as_ref()).await?;
                 }
                 Delivery::RotateExposedKeys { after } => reply = self.rotate_exposed(after).await?,
             }
@@ -129,12 +130,7 @@ impl Admin {
         }
     }
 
-    async fn replace_secret(
-        &self,
-        state: &State,
-        id: &str,
-        new: Option<&Zeroizing<String>>,
-    ) -> Reply<()> {
+    async fn replace_secret(&self, id: &str, new: Option<&Zeroizing<String>>) -> Reply<()> {
         let keys = &self.access_keys;
         if let Some(secret) = new {
             if !keys.configured.contains(id) {
@@ -144,20 +140,7 @@ impl Admin {
                 );
                 return Err(AdminError::Invalid(why));
             }
-            let secret = ConfiguredSecret { id, secret };
-            match keys.standing(state, &secret) {
-                SecretStanding::Current => {}
-                SecretStanding::Retired | SecretStanding::Revived => {
-                    return Err(AdminError::Refused(delivery::RETIRED_SECRET.into()));
-                }
-                _ => {
-                    let command = keys.with_env(|env| secret.replacement(state, env));
-                    let command = command.filter(|_| state.is_identity_home());
-                    let why = "it is locked, or its Region is not the identity home";
-                    self.change(command.ok_or(AdminError::Refused(why.into()))?)
-                        .await?;
-                }
-            }
+            self.commit_secret(&ConfiguredSecret { id, secret }).await?;
         }
         let own = keys
             .configured
@@ -172,6 +155,33 @@ impl Admin {
             marked.map_err(|error| AdminError::Refused(explain(&error)))?;
         }
         Ok(())
+    }
+
+    /// Decides again if the home has changed the record first: it encrypts every secret anew after
+    /// a rekey of any Region, and when days pass.
+    async fn commit_secret(&self, secret: &ConfiguredSecret<'_>) -> Reply<()> {
+        let keys = &self.access_keys;
+        let deadline = Instant::now() + REPLACEMENT_WAIT;
+        loop {
+            let state = self.linearizable_state().await?;
+            keys.keyring.follow(&state);
+            match keys.standing(&state, secret) {
+                SecretStanding::Current => return Ok(()),
+                SecretStanding::Retired | SecretStanding::Revived => {
+                    return Err(AdminError::Refused(delivery::RETIRED_SECRET.into()));
+                }
+                _ => {}
+            }
+            let command = keys.with_env(|env| secret.replacement(&state, env));
+            let command = command.filter(|_| state.is_identity_home());
+            let why = "it is locked, or its Region is not the identity home";
+            let command = command.ok_or(AdminError::Refused(why.into()))?;
+            match self.propose(command).await? {
+                Outcome::Refused(Refusal::IdentityMoved) if Instant::now() < deadline => {}
+                Outcome::Refused(refusal) => return Err(AdminError::Refused(refusal.to_string())),
+                _ => return Ok(()),
+            }
+        }
     }
 
     /// What is not rotated in time stays in the list of exposed secrets.
