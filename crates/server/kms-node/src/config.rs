@@ -312,8 +312,9 @@ pub struct RootKeyConfig {
     pub file: PathBuf,
     /// A file with the passphrase of a sealed root key, on one line.
     pub passphrase_file: Option<PathBuf>,
-    /// Accept swap, or a passphrase on the sealed file's file system. Both are otherwise an alarm
-    /// unless the node listens on loopback. A stolen disk may then open the Region.
+    /// Accept swap, or a passphrase on the sealed file's file system or among the backups. Each is
+    /// otherwise an alarm unless the node listens on loopback. A stolen disk may then open the
+    /// Region.
     #[serde(default)]
     pub allow_weak_seal: bool,
     /// The PKCS#11 tokens that can unlock the root key.

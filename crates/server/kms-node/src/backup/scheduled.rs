@@ -83,7 +83,7 @@ impl BackupPlan {
             recipients: recipients.into(),
             mode: config.mode(),
             is_shared: matches!(backup.to, Location::Folder(_))
-                && !backup.allow_same_disk
+                && !backup.allow_unshared
                 && config.local.is_none(),
             retention: Retention {
                 keep: backup.keep,

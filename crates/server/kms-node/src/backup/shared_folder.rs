@@ -57,7 +57,8 @@ impl SharedFolderWatch {
         } else if now >= self.found + GRACE.min(every + AGAIN_AFTER) {
             let advice = format!(
                 "`{}` has no recent backup of this Region. If the leader writes them, mount its \
-                 directory here too. If you copy them away, set `allow_same_disk = true` in [backup]",
+                 directory here too. If you collect them from every node, set `allow_unshared = true` \
+                 in [backup]",
                 archive.location()
             );
             task_alarms::raise(TASK, &advice);

@@ -21,10 +21,14 @@ pub struct BackupConfig {
     /// leader do not count.
     #[serde(default = "two_days")]
     pub keep: NonZeroU32,
-    /// Accept a directory that the nodes do not share, or that is on the file system of `data_dir`.
-    /// Both are otherwise an alarm, the second not on loopback. A lost disk then takes its backups.
+    /// Accept a directory on the file system of `data_dir`, which is otherwise an alarm unless the
+    /// node listens on loopback. A lost disk then takes its backups.
     #[serde(default)]
     pub allow_same_disk: bool,
+    /// Accept a directory that the Region's nodes do not share, which is otherwise an alarm. Each
+    /// then has only the times in which its node has led, so a recovery needs all of them.
+    #[serde(default)]
+    pub allow_unshared: bool,
     /// The endpoint of an S3-compatible service, for example `https://minio.internal:9000`.
     #[serde(default)]
     pub s3_endpoint: Option<String>,
@@ -53,6 +57,7 @@ impl BackupConfig {
             every_s: hour(),
             keep: two_days(),
             allow_same_disk: false,
+            allow_unshared: false,
             s3_endpoint: None,
             s3_region: None,
             aws: AwsEnvironment::default(),

@@ -126,12 +126,15 @@ impl NodeConfig {
 
     /// Only a node that starts is refused, so that `recover` can still read its configuration.
     pub(crate) fn check_api_is_encrypted(&self) -> Result<(), ConfigError> {
-        let is_private = self.listen.api.ip().to_canonical().is_loopback();
-        let has_secrets = self.role == Role::Data;
-        match has_secrets && self.api_tls.is_none() && !is_private && !self.allow_plaintext_api {
+        match self.api_tls.is_none() && self.must_encrypt_api() {
             true => Err(ConfigError::PlaintextApi(self.listen.api)),
             false => Ok(()),
         }
+    }
+
+    pub(crate) fn must_encrypt_api(&self) -> bool {
+        let is_private = self.listen.api.ip().to_canonical().is_loopback();
+        self.role == Role::Data && !is_private && !self.allow_plaintext_api
     }
 
     fn check_key_stores(&self) -> Result<(), String> {

@@ -1,5 +1,5 @@
-//! Alarms about the host: storage that defeats the backups or the seal, and audit records that no
-//! query reads.
+//! Alarms about the host: settings and storage that defeat TLS, the backups or the seal, and audit
+//! records that no query reads.
 
 use kms_archive::Location;
 use kms_os::platform::{is_ephemeral, is_in_memory, may_swap};
@@ -17,96 +17,195 @@ use crate::{NodeConfig, telemetry::task_alarms};
 /// A mount can come and go while the node runs.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-type Check = fn(&NodeConfig) -> io::Result<Option<&'static str>>;
+/// The advice about a hazard, if there is one.
+type Finding = io::Result<Option<String>>;
+type Check = fn(&NodeConfig) -> Finding;
 
-const CHECKS: [(&str, Check); 2] = [
+const CHECKS: [(&str, Check); 3] = [
     ("keep backups apart from the data", backups_with_data),
     ("keep the sealed root key off the disk", weak_seal),
+    ("encrypt every API request", plain_http),
 ];
 
 pub(crate) async fn watch(config: Arc<NodeConfig>) {
-    // A deployment on one machine's loopback has no other disk to expect.
+    // A deployment on one machine's loopback has no other disk, and no network.
     let checks = CHECKS
         .iter()
         .filter(|_| !config.listen.cluster.ip().is_loopback());
     loop {
         for (task, check) in checks.clone() {
             let own = config.clone();
-            // Other alarms name a file that cannot be read.
-            match kms_raft::blocking(move || check(&own)).await {
-                Ok(Ok(Some(hazard))) => task_alarms::raise(task, hazard),
-                _ => task_alarms::clear(task),
-            }
+            report(task, move || check(&own)).await;
         }
         tokio::time::sleep(INTERVAL).await;
     }
 }
 
-/// Lists the directory once, because only a start sets records aside.
-pub(crate) async fn watch_unplaced_records(directory: PathBuf) {
-    const TASK: &str = "place all audit records";
-    let files = fs::read_dir(directory).into_iter().flatten().flatten();
-    let mut files = Vec::from_iter(files.map(|it| it.path()));
-    files.retain(|it| it.extension().is_some_and(|it| it == "unplaced"));
-    while let Some(file) = files.iter().find(|it| it.exists()) {
-        let advice = format!(
-            "`{}` has records that do not fit the log, and that no query reads. Find out who has \
-             changed the log, and move that file to your archive",
-            file.display()
-        );
-        task_alarms::raise(TASK, &advice);
+/// Stops looking once all is well, because only a start writes such files.
+pub(crate) async fn watch_missing_records(directory: PathBuf) {
+    loop {
+        let own = directory.clone();
+        if !report("serve all audit records", move || missing_records(&own)).await {
+            return std::future::pending().await;
+        }
         tokio::time::sleep(INTERVAL).await;
     }
-    task_alarms::clear(TASK);
-    std::future::pending().await
 }
 
-fn backups_with_data(config: &NodeConfig) -> io::Result<Option<&'static str>> {
+/// Returns `true` if it has raised the alarm, as it also does for a check that fails.
+async fn report(task: &str, check: impl FnOnce() -> Finding + Send + 'static) -> bool {
+    let finding = kms_raft::blocking(check).await.map_err(io::Error::other);
+    let alarm = finding
+        .flatten()
+        .unwrap_or_else(|error| Some(format!("the check has failed: {error}")));
+    match &alarm {
+        Some(alarm) => task_alarms::raise(task, alarm),
+        None => task_alarms::clear(task),
+    }
+    alarm.is_some()
+}
+
+fn missing_records(directory: &Path) -> Finding {
+    for entry in fs::read_dir(directory)? {
+        let file = entry?.path();
+        let advice = match file.extension().and_then(|it| it.to_str()) {
+            Some("unplaced") => {
+                "has records that do not fit the log, and that no query reads. Find out who has \
+                 changed the log, and move that file to your archive"
+            }
+            Some("lost") => {
+                "lists records that the log has lost. Put another node's `.part` copy from \
+                 `audit-copies` beside it, or accept the loss; then delete that list"
+            }
+            _ => continue,
+        };
+        return Ok(Some(format!("`{}` {advice}", file.display())));
+    }
+    Ok(None)
+}
+
+fn plain_http(config: &NodeConfig) -> Finding {
+    let is_offered = config.api_tls.as_ref().is_some_and(|it| it.plain_http);
+    Ok((is_offered && config.must_encrypt_api()).then(|| {
+        "`plain_http` lets data keys cross the network in clear. Remove it once no new audit record \
+         lacks `tlsDetails`. If the network is encrypted, set `allow_plaintext_api = true`"
+            .into()
+    }))
+}
+
+fn backups_with_data(config: &NodeConfig) -> Finding {
     let backup = config.backup.as_ref().filter(|it| !it.allow_same_disk);
     let Some(Location::Folder(dir)) = backup.map(|it| &it.to) else {
         return Ok(None);
     };
-    Ok(
-        (are_on_one_device(dir, &config.data_dir)? || is_ephemeral(dir)?).then_some(
-            "the backup directory is in memory, in a container's layer or on the data directory's file \
+    let is_with_data = are_on_one_device(dir, &config.data_dir)? || if_known(is_ephemeral(dir))?;
+    Ok(is_with_data.then(|| {
+        "the backup directory is in memory, in a container's layer or on the data directory's file \
          system. Mount storage there that the Region's nodes share. If you copy it away, set \
-         `allow_same_disk = true` in [backup]",
-        ),
-    )
+         `allow_same_disk = true` in [backup]"
+            .into()
+    }))
 }
 
-fn weak_seal(config: &NodeConfig) -> io::Result<Option<&'static str>> {
+fn weak_seal(config: &NodeConfig) -> Finding {
     let root_key = config.root_key.as_ref().filter(|it| !it.allow_weak_seal);
     let Some((root_key, file)) = root_key.zip(config.current_root_key()) else {
         return Ok(None);
     };
-    let is_beside = |passphrase: &PathBuf| {
-        // A container's layer is on its host's disk.
-        let is_local = are_on_one_device(passphrase, &file).unwrap_or(false)
-            || is_ephemeral(passphrase).unwrap_or(false);
-        is_local && !is_in_memory(passphrase).unwrap_or(false)
-    };
-    Ok(
-        if !FileProvider::new(&file)
-            .is_sealed()
-            .map_err(io::Error::other)?
-        {
-            None
-        } else if root_key.passphrase_file.iter().any(is_beside) {
-            Some(
-                "its passphrase is on the same file system. Remove it, and use `meridian root-key \
-             unlock`, or systemd's `LoadCredentialEncrypted=` with a TPM. Or set `allow_weak_seal \
-             = true` in [root_key]",
-            )
-        } else {
-            may_swap()?.then_some(
-            "the host may swap this node's memory. Turn swap off, or set the `memory.swap.max` of \
-             its cgroup to 0. If swap is encrypted, set `allow_weak_seal = true` in [root_key]",
-        )
-        },
-    )
+    let is_sealed = FileProvider::new(&file).is_sealed();
+    if !is_sealed.map_err(io::Error::other)? {
+        return Ok(None);
+    }
+    let backups = config.backup.as_ref().and_then(|it| match &it.to {
+        Location::Folder(dir) => Some(dir.as_path()),
+        _ => None,
+    });
+    if let Some(passphrase) = &root_key.passphrase_file
+        && let Some(place) = unsafe_place(passphrase, &file, backups)?
+    {
+        return Ok(Some(format!(
+            "its passphrase is {place}. Remove it, and use `meridian root-key unlock`, or \
+             systemd's `LoadCredentialEncrypted=` with a TPM. Or set `allow_weak_seal = true` in \
+             [root_key]"
+        )));
+    }
+    Ok(may_swap()?.then(|| {
+        "the host may swap this node's memory. Turn swap off, or set the `memory.swap.max` of its \
+         cgroup to 0. If swap is encrypted, set `allow_weak_seal = true` in [root_key]"
+            .into()
+    }))
+}
+
+fn unsafe_place(
+    passphrase: &Path,
+    root_key: &Path,
+    backups: Option<&Path>,
+) -> io::Result<Option<&'static str>> {
+    // The operator may have removed it since the start.
+    if !passphrase.try_exists()? {
+        return Ok(None);
+    }
+    if let Some(backups) = backups
+        && fs::canonicalize(passphrase)?.starts_with(fs::canonicalize(backups)?)
+    {
+        return Ok(Some("in the backup directory, and in each copy of that"));
+    }
+    // A container's layer is on its host's disk.
+    let is_local = are_on_one_device(passphrase, root_key)? || if_known(is_ephemeral(passphrase))?;
+    let is_on_disk = is_local && !if_known(is_in_memory(passphrase))?;
+    Ok(is_on_disk.then_some("on the same file system"))
+}
+
+/// macOS has neither tmpfs nor container layers, so those questions do not apply there.
+fn if_known(answer: io::Result<bool>) -> io::Result<bool> {
+    match answer {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(false),
+        answer => answer,
+    }
 }
 
 fn are_on_one_device(a: &Path, b: &Path) -> io::Result<bool> {
     Ok(fs::metadata(a)?.dev() == fs::metadata(b)?.dev())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_check_that_fails_is_an_alarm() {
+        let dir = tempfile::tempdir().unwrap();
+        let audit = dir.path().join("audit");
+        let alarm = async || {
+            let own = audit.clone();
+            let is_raised = report("list", move || missing_records(&own)).await;
+            let mut alarms = task_alarms::current().into_iter();
+            let alarm = alarms.find(|it| it.starts_with("cannot list"));
+            assert_eq!(is_raised, alarm.is_some());
+            alarm
+        };
+        assert!(alarm().await.unwrap().contains("the check has failed"));
+        fs::create_dir(&audit).unwrap();
+        fs::write(audit.join("audit-1.jsonl"), "").unwrap();
+        assert_eq!(alarm().await, None);
+        for name in ["audit-1.lost", "audit-1.jsonl.0.unplaced"] {
+            fs::write(audit.join(name), "").unwrap();
+            assert!(alarm().await.unwrap().contains(name));
+            fs::remove_file(audit.join(name)).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_passphrase_among_the_backups_is_found_through_links() {
+        let dir = tempfile::tempdir().unwrap();
+        let [backups, link, root_key] = ["b", "link", "root.key"].map(|it| dir.path().join(it));
+        fs::create_dir(&backups).unwrap();
+        fs::write(&root_key, "").unwrap();
+        std::os::unix::fs::symlink(backups.join("passphrase"), &link).unwrap();
+        let place = || unsafe_place(&link, &root_key, Some(&backups));
+        assert_eq!(place().unwrap(), None);
+        fs::write(&link, "").unwrap();
+        assert!(place().unwrap().unwrap().contains("backup directory"));
+        assert!(unsafe_place(&link, &dir.path().join("absent"), None).is_err());
+    }
 }

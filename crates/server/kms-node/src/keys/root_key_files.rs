@@ -162,23 +162,11 @@ impl RootKeyFiles {
         )
     }
 
-    /// Returns the names of the keys that are stored without a seal.
-    pub(super) fn clear_keys(&self) -> BTreeSet<RecipientId> {
-        let files = self.in_order().into_iter();
-        let clear = Vec::from_iter(files.flat_map(|it| FileProvider::new(it.path()).root_keys()));
-        clear
-            .iter()
-            .flat_map(RootKeys::iter)
-            .map(|it| it.recipient())
-            .collect()
-    }
-
-    /// Returns a file that has a key without a seal.
-    pub(super) fn clear_file(&self) -> Option<PathBuf> {
-        let mut paths = self.in_order().into_iter().map(FileProvider::path);
-        paths
-            .find(|it| FileProvider::new(it).root_keys().is_ok())
-            .map(Path::to_owned)
+    /// Returns the files that have no seal, with their keys.
+    pub(super) fn clear_files(&self) -> Vec<(PathBuf, RootKeys)> {
+        let paths = self.in_order().into_iter().map(FileProvider::path);
+        let read = |path: &Path| Some((path.to_owned(), FileProvider::new(path).root_keys().ok()?));
+        paths.filter_map(read).collect()
     }
 
     /// Stores `new` in front of the keys that are `enrolled`, and lets that file lead.
@@ -280,7 +268,10 @@ mod tests {
 
         let mut restarted = started(dir.path());
         assert!(restarted.is_locked());
-        assert_eq!(restarted.clear_keys(), names([&first]));
+        assert_eq!(
+            restarted.clear_files(),
+            [(dir.path().join("root.key"), first)]
+        );
         for seal in [None, Some(&seal)] {
             assert!(restarted.store(&fresh(), seal, &names([&third])).is_err());
         }

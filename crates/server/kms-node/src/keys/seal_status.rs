@@ -43,12 +43,13 @@ impl SealStatus {
     }
 
     pub(super) fn note(&self, files: &RootKeyFiles) {
-        let clear = files.clear_keys();
+        let clear_files = files.clear_files();
+        let clear = clear_files.iter().flat_map(|(_, keys)| keys.iter());
+        let clear = BTreeSet::from_iter(clear.map(|key| key.recipient()));
         let is_sealed = files.leading().is_sealed().ok();
         let is_locked = files.is_locked();
-        let clear_file = files.clear_file();
         let mut seen = self.seen.lock();
-        seen.clear_file = clear_file;
+        seen.clear_file = clear_files.into_iter().next().map(|(path, _)| path);
         seen.is_locked = is_locked;
         seen.is_sealed = is_sealed.or(seen.is_sealed);
         if !clear.is_subset(&seen.clear) {

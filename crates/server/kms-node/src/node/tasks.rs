@@ -154,7 +154,7 @@ impl Node {
         tasks.add_endless(admin.clone().count_alarms(alarms.clone()));
         tasks.add_endless(hazards::watch(Arc::new(self.config.clone())));
         let audit_directory = super::open::audit_directory(&self.config);
-        tasks.add_endless(hazards::watch_unplaced_records(audit_directory));
+        tasks.add_endless(hazards::watch_missing_records(audit_directory));
         let services = Services {
             elections: self.group.elections().clone(),
             raft: self.group.raft().clone(),

@@ -68,7 +68,8 @@ pub fn is_in_memory(path: &Path) -> io::Result<bool> {
 /// Returns `true` if this process's memory can be written to a disk.
 pub fn may_swap() -> io::Result<bool> {
     let read = |path: &Path| fs::read_to_string(path);
-    let groups = read("/proc/self/cgroup".as_ref())?;
+    // A limit that cannot be read counts as none.
+    let groups = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
     let limit = |group: &Path| {
         read(
             &Path::new("/sys/fs/cgroup")
@@ -77,17 +78,31 @@ pub fn may_swap() -> io::Result<bool> {
         )
         .ok()
     };
-    Ok(is_swap_open(&read("/proc/swaps".as_ref())?, &groups, limit))
+    let swaps = match read("/proc/swaps".as_ref()) {
+        // The kernel has no swap. systemd's `ProcSubset=pid` would hide both files.
+        Err(error) if error.kind() == io::ErrorKind::NotFound && fs::exists("/proc/meminfo")? => {
+            Ok(String::new())
+        }
+        swaps => swaps,
+    };
+    is_swap_open(swaps, &groups, limit)
 }
 
-fn is_swap_open(swaps: &str, groups: &str, limit: impl Fn(&Path) -> Option<String>) -> bool {
+fn is_swap_open(
+    swaps: io::Result<String>,
+    groups: &str,
+    limit: impl Fn(&Path) -> Option<String>,
+) -> io::Result<bool> {
     let own = groups.lines().find_map(|it| it.strip_prefix("0::/"));
     let mut limits = Path::new(own.unwrap_or_default())
         .ancestors()
         .filter_map(limit);
     // The first line is a heading, and zram is memory.
-    swaps.lines().skip(1).any(|it| !it.starts_with("/dev/zram"))
-        && limits.all(|it| it.trim() != "0")
+    Ok(limits.all(|it| it.trim() != "0")
+        && swaps?
+            .lines()
+            .skip(1)
+            .any(|it| !it.starts_with("/dev/zram")))
 }
 
 /// Returns `true` if files there end at a reboot, or with the container that holds them.
@@ -205,10 +220,10 @@ mod tests {
                 )
             };
             let swaps = format!("Filename Type\n{device}");
-            assert_eq!(
-                is_swap_open(&swaps, "0::/system.slice/meridian.service\n", limit),
-                expected
-            );
+            let is_open = |swaps| is_swap_open(swaps, "0::/system.slice/meridian.service\n", limit);
+            assert_eq!(is_open(Ok(swaps)).unwrap(), expected);
+            let unread = is_open(Err(io::ErrorKind::PermissionDenied.into()));
+            assert_eq!(unread.is_ok(), closed.is_some() && !expected);
         }
     }
 }

@@ -142,6 +142,7 @@ pub(super) fn omitted(config: &NodeConfig) -> Vec<String> {
                                    every_s: _,
                                    keep: _,
                                    allow_same_disk: _,
+                                   allow_unshared: _,
                                    s3_endpoint: _,
                                    s3_region: _,
                                    aws: _,
