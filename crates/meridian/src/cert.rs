@@ -98,7 +98,7 @@ struct IssueArgs {
 pub struct NodeArgs {
     /// The node's Region.
     region: Region,
-    /// Its number, never used before in this Region.
+    /// Its number, which no member of this Region has.
     node: NodeId,
     #[command(flatten)]
     issue: IssueArgs,

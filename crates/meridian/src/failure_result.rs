@@ -162,6 +162,7 @@ fn operator(error: &OperatorError) -> ErrorClass {
         | E::BackupBrokenOff
         | E::OtherAnswer(_)
         | E::NoAddress => Unavailable,
+        E::RegionNeeded(_) => Misuse,
         E::SeparateCopies
         | E::NoIdentities { .. }
         | E::NotSettled { .. }
@@ -327,9 +328,11 @@ fn kit(error: &KitError) -> ErrorClass {
 fn key(error: &KeyError) -> ErrorClass {
     use KeyError as E;
     match error {
-        E::NoPassphrase | E::NoShare(_) | E::NoRecoveryKey(_) | E::OwnerUnknown { .. } => {
-            Unavailable
-        }
+        E::NoPassphrase
+        | E::NoShare(_)
+        | E::NoRecoveryKey(_)
+        | E::OwnerUnknown { .. }
+        | E::TheftsUnknown(_) => Unavailable,
         E::UnrelatedFile { .. }
         | E::OtherRegionsFile { .. }
         | E::RetiredElsewhere { .. }
@@ -348,6 +351,8 @@ fn key(error: &KeyError) -> ErrorClass {
         | E::PartlySealed
         | E::Witness(_)
         | E::ThiefMayBeMember(_)
+        | E::BesideSealed(_)
+        | E::NeedsRekey(_)
         | E::NoCredential(_)
         | E::NoOperatorDirectory
         | E::OtherJob(_)

@@ -38,9 +38,8 @@ pub(crate) enum KitCommand {
     Unpack(extract::UnpackArgs),
     /// Replace the kit, the certificate authority and the backup key, while the deployment serves.
     #[command(after_help = "Examples:
-  meridian kit replace --kit recovery.kit --output ./next
-  (copy the files in ./next/REGION-node-N to each node)
-  meridian kit replace --kit recovery.kit --output ./next --confirm retire")]
+  meridian kit replace --kit recovery.kit --output ./next --confirm retire
+If a node cannot store its new files, copy those that the command lists, and repeat it.")]
     Replace(replace::ReplaceArgs),
 }
 

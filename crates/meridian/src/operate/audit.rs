@@ -93,7 +93,7 @@ pub enum AuditCommand {
     Keys(KeysArgs),
     /// Give a restored Region the audit records in its backups.
     #[command(after_help = "Examples:
-  meridian audit import /backups --kit recovery-kit      after `meridian restore`")]
+  meridian audit import /backups --kit recovery.kit      after `meridian restore`")]
     Import(import::ImportArgs),
 }
 

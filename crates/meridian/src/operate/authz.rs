@@ -12,7 +12,10 @@ use std::path::PathBuf;
 
 use crate::{
     failure::Failure,
-    operate::{query_error::EventError, target::Target},
+    operate::{
+        query_error::EventError,
+        target::{Target, region_of_arn},
+    },
 };
 use recorded::RecordedRequest;
 
@@ -52,7 +55,7 @@ pub struct Question {
     /// A condition key of the request, such as aws:SourceIp=192.0.2.7. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     context: Vec<(String, String)>,
-    /// The Region [default: that of --admin, or a local cluster's first].
+    /// The Region [default: that of the event, of the key's ARN or of --admin, or the first].
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
     #[command(flatten)]
@@ -107,6 +110,7 @@ pub async fn run(command: &AuthzCommand) -> Result<(), Failure> {
         suppose,
     };
     let region = question.region.clone().or(recorded.region);
+    let region = region.or_else(|| region_of_arn(question.key.as_ref()?));
     let mut node = question.access.open()?.leader(region.as_ref()).await?;
     let reply = node.explain(request).await?;
     say::answer(question.json, &as_json(&reply), || print(&reply));

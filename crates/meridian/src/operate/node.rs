@@ -66,7 +66,8 @@ The same as `node remove`, `node add --promote`, at the same address. It is safe
 /// Which Region, and how it is reached.
 #[derive(Debug, Args)]
 pub struct RegionArgs {
-    /// The Region [default: that of --admin, or a local cluster's first].
+    /// The Region. A change of members needs it if a deployment has several [default: that of
+    /// --admin, or the first].
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
     #[command(flatten)]
@@ -193,6 +194,7 @@ impl RegionArgs {
         change: impl AsyncFnOnce(Membership<'_>) -> Result<ChangeReport, ProcedureError>,
     ) -> Result<(), Failure> {
         let access = self.access.open()?;
+        access.check_names_one(self.region.as_ref(), |_| true)?;
         let report = change(Membership::new(&access, self.region.as_ref())).await?;
         print_report(report, self.json)
     }

@@ -13,7 +13,11 @@ use kms_region::OrderedAction;
 use kms_types::Region;
 use serde_json::json;
 
-use crate::{failure::Failure, kit::file::KitArgs, operate::target::Target};
+use crate::{
+    failure::Failure,
+    kit::file::KitArgs,
+    operate::target::{Target, region_of_arn},
+};
 
 pub(super) const EXAMPLES: &str = "Examples:
   meridian key rescue alias/payments --in us-east-1 --kit recovery.kit
@@ -41,15 +45,7 @@ pub struct RescueArgs {
 
 pub(super) async fn run(args: &RescueArgs) -> Result<(), Failure> {
     let kit = args.kit.open()?;
-    let of_arn = || {
-        args.key
-            .strip_prefix("arn:")?
-            .split(':')
-            .nth(2)?
-            .parse()
-            .ok()
-    };
-    let region = args.region.clone().or_else(of_arn);
+    let region = args.region.clone().or_else(|| region_of_arn(&args.key));
     let mut leader = args.access.open()?.leader(region.as_ref()).await?;
     let view = DeploymentView::of(&mut leader).await?;
     let region = &view.region;

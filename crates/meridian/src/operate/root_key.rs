@@ -5,7 +5,7 @@ mod rotate;
 mod seal;
 
 use clap::{Args, Subcommand};
-use kms_admin::admin_messages as messages;
+use kms_admin::{access::Access, admin_messages as messages, node_file::Role};
 use kms_crypto::ShareCount;
 use kms_os::say;
 use kms_procedures::{
@@ -74,7 +74,8 @@ pub enum DomainKeyCommand {
 /// Which Region, and how it is reached.
 #[derive(Debug, Args)]
 pub struct RegionArgs {
-    /// The Region [default: that of --admin, or a local cluster's first].
+    /// The Region. A change of its keys needs it if a deployment has several data Regions
+    /// [default: that of --admin, or the first].
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
     #[command(flatten)]
@@ -149,6 +150,14 @@ pub struct RetireArgs {
     region: RegionArgs,
 }
 
+impl RegionArgs {
+    fn open_for_change(&self) -> Result<Access, Failure> {
+        let access = self.access.open()?;
+        access.check_names_one(self.region.as_ref(), |role| role == Role::Data)?;
+        Ok(access)
+    }
+}
+
 /// Runs the command.
 pub async fn run(command: &RootKeyCommand) -> Result<(), Failure> {
     match command {
@@ -162,7 +171,7 @@ pub async fn run(command: &RootKeyCommand) -> Result<(), Failure> {
 /// Runs the command.
 pub async fn run_domain_key(command: &DomainKeyCommand) -> Result<(), Failure> {
     let DomainKeyCommand::Rotate(args) = command;
-    let access = args.access.open()?;
+    let access = args.open_for_change()?;
     let summary = root_key::rotate_domain_key(&access, args.region.as_ref()).await?;
     print_summary(&summary, args.json);
     Ok(())
@@ -190,7 +199,7 @@ async fn deliver(
     kit: &Kit,
     change: KeyChange<'_>,
 ) -> Result<ChangeReport, Failure> {
-    let access = &args.access.open()?;
+    let access = &args.open_for_change()?;
     let job = KeyDelivery {
         access,
         region: args.region.as_ref(),

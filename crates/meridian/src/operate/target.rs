@@ -8,6 +8,7 @@ use clap::{
     parser::ValueSource,
 };
 use kms_admin::{access::Access, operator::Operator};
+use kms_types::Region;
 use meridian_local::{
     commands::flags::{DirArgs, OPERATOR_VARIABLE},
     layout::Cluster,
@@ -88,6 +89,11 @@ impl Target {
             ],
         }
     }
+}
+
+/// Returns the Region that a key or an alias names, if it is given as an ARN.
+pub(crate) fn region_of_arn(key: &str) -> Option<Region> {
+    key.strip_prefix("arn:")?.split(':').nth(2)?.parse().ok()
 }
 
 impl fmt::Display for Target {

@@ -164,6 +164,21 @@ impl Access {
         self
     }
 
+    /// Fails if `region` is missing, and a deployment has several that fit. A change in the wrong
+    /// one would succeed. A local cluster's first Region is its documented default.
+    pub fn check_names_one(
+        &self,
+        region: Option<&Region>,
+        fits: impl Fn(Role) -> bool,
+    ) -> Result<(), OperatorError> {
+        let fitting = self.regions().filter(|(_, role)| fits(*role));
+        let names = Vec::from_iter(fitting.map(|(name, _)| name.as_str()));
+        match region.is_none() && self.folder.is_some() && names.len() > 1 {
+            true => Err(OperatorError::RegionNeeded(names.join(", "))),
+            false => Ok(()),
+        }
+    }
+
     /// Returns the operator directory, if that is the target.
     pub fn folder(&self) -> Option<&Path> {
         self.folder.as_deref()

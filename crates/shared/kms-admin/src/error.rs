@@ -77,6 +77,9 @@ pub enum OperatorError {
     /// The local cluster lacks the Region that is to be commanded.
     #[error("the cluster has no such Region; `meridian local status` lists them")]
     NoRegion,
+    /// The command acts on one Region, and the deployment has several.
+    #[error("the deployment has several Regions: pass --in with one of {0}")]
+    RegionNeeded(String),
     /// The node that `--admin` names belongs to another Region.
     #[error("the node at {address} belongs to `{found}`, not to `{wanted}`")]
     OtherRegion {

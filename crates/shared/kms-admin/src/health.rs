@@ -62,18 +62,9 @@ impl Observations {
         self.views.iter().filter(move |view| view.region == region)
     }
 
-    /// Returns the report of the node that knows most. A deposed leader has an older term.
+    /// Returns the report of the node that knows most.
     pub fn best_view<'a>(&'a self, region: &'a str) -> Option<&'a NodeView> {
-        self.views_of(region).max_by_key(|view| {
-            let is_admitted = view.not_admitted.is_none();
-            (
-                is_admitted,
-                view.leader.is_some(),
-                view.term,
-                view.is_leader(),
-                view.applied,
-            )
-        })
+        self.views_of(region).max_by_key(|view| view.rank())
     }
 
     /// Returns what the next raise of a Region's level waits for. A leader that runs the previous

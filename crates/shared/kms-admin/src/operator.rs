@@ -244,6 +244,19 @@ pub struct PromotedKey {
 }
 
 impl NodeView {
+    /// Higher for a node that knows more of its Region. A deposed leader has an older term.
+    pub fn rank(&self) -> impl Ord + Copy + use<> {
+        let is_admitted = self.not_admitted.is_none();
+        let has_leader = self.leader.is_some();
+        (
+            is_admitted,
+            has_leader,
+            self.term,
+            self.is_leader(),
+            self.applied,
+        )
+    }
+
     /// True if it leads.
     pub fn is_leader(&self) -> bool {
         self.role == "leader"

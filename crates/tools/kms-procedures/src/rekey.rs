@@ -109,17 +109,8 @@ impl Rekey<'_> {
         }
         let theft = Theft::of_node(region, &prepared.status);
         let exposed = Exposures::recorded(access).await;
-        // The thief may also have what was made between the report and now.
-        if exposed.lists_signing_key_of(region) && !exposed.lists_node_of(region) {
-            let mut reports = BTreeSet::new();
-            thefts::report_noted(access, theft, |id| {
-                reports.insert(id);
-                Ok(())
-            })
-            .await?;
-            // Otherwise the job refuses, and names the command that does this.
-            thefts::acknowledge_removal(access, reports).await;
-        }
+        exposed.check_may_get_secrets(region)?;
+        self.renew_report(theft, &exposed).await?;
         let job = KeyDelivery {
             access,
             region: Some(region),
@@ -156,6 +147,10 @@ impl Rekey<'_> {
             remainders.extend(theft.report(access, replaced, notify).await);
         }
         self.await_members(&status, &next, files).await?;
+        if !self.is_stolen {
+            let exposed = Exposures::recorded(access).await;
+            self.renew_report(theft, &exposed).await?;
+        }
         // The signing key goes first: the node checks what was confirmed before anything is lost.
         let mut steps = vec![self.switch(request, &status, &next, files).await?];
         let region = Some(self.region);
@@ -179,14 +174,35 @@ impl Rekey<'_> {
         })
     }
 
-    async fn reason(&self) -> RekeyReason {
-        if !self.is_stolen {
-            return RekeyReason::Routine;
+    /// Reports an open theft again, because the thief may also have what was made since.
+    async fn renew_report(
+        &self,
+        theft: Theft<'_>,
+        exposed: &Exposures,
+    ) -> Result<(), ProcedureError> {
+        if !exposed.lists_signing_key_of(self.region) || !exposed.has_ordered_report {
+            return Ok(());
         }
+        let mut reports = BTreeSet::new();
+        thefts::report_noted(self.access, theft, |id| {
+            reports.insert(id);
+            Ok(())
+        })
+        .await?;
+        if !exposed.lists_node_of(self.region) {
+            // If this fails, the list names the removed node again, and the command that ends that.
+            thefts::acknowledge_removal(self.access, reports).await;
+        }
+        Ok(())
+    }
+
+    /// A reported theft counts also without `--stolen`.
+    async fn reason(&self) -> RekeyReason {
         let recorded = Exposures::recorded(self.access).await;
-        match recorded.lists_signing_key_of(self.region) {
-            true => RekeyReason::ReportedTheft,
-            false => RekeyReason::NewTheft,
+        match (recorded.lists_signing_key_of(self.region), self.is_stolen) {
+            (true, _) => RekeyReason::ReportedTheft,
+            (false, true) => RekeyReason::NewTheft,
+            (false, false) => RekeyReason::Routine,
         }
     }
 

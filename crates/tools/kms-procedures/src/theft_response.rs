@@ -73,8 +73,6 @@ pub struct TheftResponseReport {
 struct Journal {
     /// The name that confirms the plan.
     stolen: String,
-    /// The node's pinned key.
-    key: Option<String>,
     /// The members that the plan has shown.
     pins: Pins,
     is_witness: bool,
@@ -174,7 +172,6 @@ impl TheftResponse<'_> {
         }
         let mut journal = Journal {
             stolen,
-            key: None,
             pins: Pins::default(),
             is_witness: false,
             reports: BTreeSet::new(),
@@ -190,7 +187,6 @@ impl TheftResponse<'_> {
                 journal.is_witness = role == Role::Witness;
                 // If nothing responds, the journal still notes which node it was.
                 _ = access.observe().await;
-                journal.key = pinned_key(access, region, *node);
                 journal.pins = access.operator().pins().get();
                 self.next_step(access, region, *node, &journal)
                     .await
@@ -213,26 +209,17 @@ impl TheftResponse<'_> {
         node: NodeId,
         journal: &Journal,
     ) -> CutOff {
+        // Without a response, the pins say who may be a member.
         let seen = access.observe().await.unwrap_or_default();
-        let pinned = access.operator().pins().get().of(region).into_keys();
+        let pinned = access.operator().pins().get().of(region);
         let views = seen.views_of(region.as_str()).map(|view| MemberList {
             of: view.node,
-            rank: (
-                view.not_admitted.is_none(),
-                view.term,
-                view.is_leader(),
-                view.applied,
-            ),
+            rank: view.rank(),
             members: view.members.iter().map(|it| it.node).collect(),
         });
-        let members = plan::members(node, views, pinned);
+        let members = plan::members(node, views, pinned.keys().copied());
         let is_listed = access.regions().any(|it| it.0 == region);
-        let key = pinned_key(access, region, node);
-        let is_successor = journal
-            .key
-            .as_ref()
-            .zip(key.as_ref())
-            .is_some_and(|(a, b)| a != b);
+        let is_successor = plan::has_other_key(node, &journal.pins.of(region), &pinned);
         CutOff::new(
             node,
             &members,
@@ -253,7 +240,8 @@ impl TheftResponse<'_> {
         let notify = self.replacement.notify;
         let step = self.next_step(access, region, node, journal).await;
         // Without its key, the node cannot be told from a successor with its number.
-        if journal.is_cut_off && (step == CutOff::Gone || journal.key.is_none()) {
+        let has_key = journal.pins.of(region).contains_key(&node);
+        if journal.is_cut_off && (step == CutOff::Gone || !has_key) {
             // A member that was down may only now have reported one.
             if !self.replacement.is_begun() {
                 check_newcomers(access, region, node, &journal.pins).await?;
@@ -446,11 +434,6 @@ impl TheftResponse<'_> {
     }
 }
 
-fn pinned_key(access: &Access, region: &Region, node: NodeId) -> Option<String> {
-    let pins = access.operator().pins().get().of(region);
-    pins.get(&node).map(|pin| pin.key().to_string())
-}
-
 /// A stolen leader can give itself another key or number, but only with its Region's issuer.
 async fn check_newcomers(
     access: &Access,
@@ -458,13 +441,24 @@ async fn check_newcomers(
     stolen: NodeId,
     planned: &Pins,
 ) -> Result<(), ProcedureError> {
-    let seen = access.observe().await.unwrap_or_default();
-    let views = seen
-        .views_of(region.as_str())
-        .filter(|it| it.node != stolen);
-    let listed = views.flat_map(|it| &it.members).map(|it| it.node);
+    let seen = access.observe().await?;
     let pinned = access.operator().pins().get().of(region);
-    for node in plan::newcomers(&planned.of(region), &pinned, listed) {
+    let before = planned.of(region);
+    let has_successor = plan::has_other_key(stolen, &before, &pinned);
+    let views = seen.views_of(region.as_str());
+    let views = Vec::from_iter(views.filter(|it| it.node != stolen || has_successor));
+    let Some(best) = views.iter().max_by_key(|it| it.rank()) else {
+        // Only a removed witness has no members left.
+        return match access.regions().any(|it| it.0 == region) {
+            true => Err(ProcedureError::NotServing(region.clone())),
+            false => Ok(()),
+        };
+    };
+    // A node that was removed earlier may still run, and list itself.
+    let is_member = |node| best.members.iter().any(|it| it.node == node);
+    let members = views.iter().filter(|it| is_member(it.node));
+    let listed = members.flat_map(|it| &it.members).map(|it| it.node);
+    for node in plan::newcomers(&before, &pinned, listed) {
         let is_proven = match pinned.get(&node) {
             Some(pin) => {
                 let client = access.operator().connect(&pin.cluster).await;

@@ -13,7 +13,7 @@ use kms_types::Region;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::orders::Responders;
-use crate::{Notify, ProcedureError, Remainder, serving};
+use crate::{KeyError, Notify, ProcedureError, Remainder, serving};
 
 /// Exposed secrets that are not known to be replaced.
 #[derive(Default)]
@@ -22,6 +22,10 @@ pub struct Exposures {
     found: BTreeMap<String, BTreeSet<Region>>,
     /// The Regions that list their own signing key. A peer may not know of its replacement yet.
     stolen_signers: BTreeSet<Region>,
+    /// The Regions that have responded.
+    responders: BTreeSet<Region>,
+    /// Whether one has a report that is an order, as all are from feature level 8.
+    pub(crate) has_ordered_report: bool,
     /// What could not be asked, with the reason.
     pub unchecked: BTreeSet<String>,
     /// For each data Region that responded, the names that it has recorded below feature level 8.
@@ -242,10 +246,21 @@ impl Exposures {
         self.stolen_signers.contains(region)
     }
 
-    /// Returns `true` if a stolen node may still be a member of the Region.
+    /// Returns `true` if a stolen node may still be a member of the Region. Any Region's word
+    /// counts, because that node may answer for its own.
     pub(crate) fn lists_node_of(&self, region: &Region) -> bool {
         self.regions_with(&[SecretKind::NodeKey]).contains(region)
-            && self.lists_signing_key_of(region)
+    }
+
+    /// Succeeds only if the Region has said that none of its members is stolen.
+    pub(crate) fn check_may_get_secrets(&self, region: &Region) -> Result<(), KeyError> {
+        if self.lists_node_of(region) {
+            Err(KeyError::ThiefMayBeMember(region.clone()))
+        } else if !self.responders.contains(region) {
+            Err(KeyError::TheftsUnknown(region.clone()))
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns `true` if a thief could read what the Region stores now.
@@ -328,6 +343,8 @@ impl Exposures {
                 match node.exposures(request.clone()).await {
                     Ok(reply) => {
                         needs_every_node |= !reply.thefts.is_empty() || !reply.notices.is_empty();
+                        all.responders.insert(region.clone());
+                        all.has_ordered_report |= !reply.thefts.is_empty();
                         match serving.is_witness {
                             true => at_witnesses.extend(reply.thefts),
                             false => at_data_regions.extend(reply.thefts),
@@ -385,6 +402,23 @@ impl Exposures {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_region_gets_secrets_only_if_it_responds_and_no_region_lists_a_stolen_member() {
+        let [own, peer] = ["us-east-1", "eu-west-1"].map(|it| it.parse::<Region>().unwrap());
+        for (responder, robbed, expected) in [
+            (&own, &peer, true),
+            (&own, &own, false),
+            (&peer, &peer, false),
+        ] {
+            let exposures = Exposures {
+                responders: [responder.clone()].into(),
+                found: [("node-key".into(), [robbed.clone()].into())].into(),
+                ..Exposures::default()
+            };
+            assert_eq!(exposures.check_may_get_secrets(&own).is_ok(), expected);
+        }
+    }
 
     #[test]
     fn credentials_are_replaced_only_if_every_node_says_so() {

@@ -109,13 +109,16 @@ pub async fn prepare(access: &Access, args: &NewNode<'_>) -> Result<PreparedNode
         }
     }
     let next = format!("meridian node {next} --in {}", like.region);
+    // A leader that was added after a delivery has that key in its configured file.
+    let was_delivered = view.reply.is_root_key_delivered
+        || args.saved.is_none() && SavedSecrets::exist(access, &like.region);
     let mut note = None;
     files::create(args.output, |dir| {
         directories::write_certificates(dir, authority, &like.region, args.node, None)?;
         authority
             .issue_issuer(&like.region, now())?
             .write(dir, "issuer")?;
-        write_keys(dir, args, &status, &view)?;
+        write_keys(dir, args, &status, was_delivered)?;
         note = write_api_certificate(dir, args, &view)?;
         write_config(dir, args, &view, &members)
     })?;
@@ -127,7 +130,7 @@ fn write_keys(
     dir: &Path,
     args: &NewNode<'_>,
     status: &messages::NodeStatus,
-    view: &DeploymentView,
+    was_delivered: bool,
 ) -> Result<(), RecoveryError> {
     let like = args.like;
     let saved = args
@@ -155,7 +158,7 @@ fn write_keys(
             return outdated(file.path());
         }
         // Nobody has opened it, and a delivery leaves the operator's copies as they were.
-        if file.is_sealed()? && view.reply.is_root_key_delivered {
+        if file.is_sealed()? && was_delivered {
             return Err(RecoveryError::MayBeOutdated(file.path().to_owned()));
         }
         copy(file.path(), &dir.join("root.key"))?;

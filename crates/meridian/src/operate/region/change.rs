@@ -46,6 +46,9 @@ pub struct InviteArgs {
     /// Where to write the invitation; without it, it is printed.
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
+    /// Accept that its root key may be in clear, although the other Regions' are sealed.
+    #[arg(long)]
+    unsealed: bool,
     #[command(flatten)]
     asked: AskedArgs,
 }
@@ -124,6 +127,9 @@ impl AskedArgs {
 pub(super) async fn invite(args: &InviteArgs) -> Result<(), Failure> {
     let prepared = PreparedRegion::read(&args.prepared)?;
     let access = args.asked.access.open()?;
+    if !args.unsealed {
+        prepared.check_seal(&args.prepared, &access).await?;
+    }
     let change = args.asked.change(&access);
     let Admission { reply, remainders } = change.invite(&prepared, &args.nodes).await?;
     if let Some(path) = &args.output {

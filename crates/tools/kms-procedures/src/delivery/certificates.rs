@@ -36,7 +36,12 @@ pub async fn renew(
     let mut report = ChangeReport::default();
     let mut failures = Vec::new();
     for region in regions {
-        let leader = match leader_status(access, Some(&region)).await {
+        let leader = async {
+            let leader = leader_status(access, Some(&region)).await?;
+            exposures.check_may_get_secrets(&region)?;
+            Ok::<_, ProcedureError>(leader)
+        };
+        let leader = match leader.await {
             Ok(leader) => leader,
             Err(error) => {
                 failures.push(format!("{region}: {}", kms_os::error::explain(&error)));

@@ -52,8 +52,10 @@ pub async fn replace(
     if let Some((other, _)) = homes.next() {
         return Err(ProcedureError::TwoHomes(home.clone(), other.clone()));
     }
-    if Exposures::recorded(access).await.lists_keys_of(home) {
-        return Err(KeyError::ThiefMayBeMember(home.clone()).into());
+    let exposures = Exposures::recorded(access).await;
+    exposures.check_may_get_secrets(home)?;
+    if exposures.lists_keys_of(home) {
+        return Err(KeyError::NeedsRekey(home.clone()).into());
     }
     let leader = leader_status(access, Some(home)).await?;
     let (nodes, failures) = Addressee::of_region(access, kit, &leader, |_| false).await?;

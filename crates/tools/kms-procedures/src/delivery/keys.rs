@@ -86,8 +86,8 @@ impl KeyDelivery<'_> {
         if !change.has_signing_key() && before.root_keys.is_empty() {
             return Err(KeyError::Witness(region).into());
         }
-        if !change.is_after_theft() && Exposures::recorded(access).await.lists_node_of(&region) {
-            return Err(KeyError::ThiefMayBeMember(region).into());
+        if !change.is_after_theft() {
+            (Exposures::recorded(access).await).check_may_get_secrets(&region)?;
         }
         let mut keys = self.saved.of_region(&region)?;
         // The operator may have copied the keys of an earlier run to a node that cannot store them.

@@ -74,6 +74,12 @@ impl SavedSecrets {
         Ok(self.read(region.as_str())?.unwrap_or_default())
     }
 
+    /// Returns `true` if this operator has delivered keys to the Region.
+    pub fn exist(access: &Access, region: &Region) -> bool {
+        let dir = access.folder().or(access.local());
+        dir.is_some_and(|dir| dir.join(DIRECTORY).join(region.as_str()).exists())
+    }
+
     /// Returns `true` if the secret of this access key id was replaced.
     pub fn has_secret(&self, id: &str) -> bool {
         self.dir.join(secret_name(id)).exists()

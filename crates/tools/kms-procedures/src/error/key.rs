@@ -97,6 +97,23 @@ pub enum KeyError {
     )]
     ThiefMayBeMember(Region),
     #[error(
+        "cannot check whether a node of `{0}` is reported as stolen, because none serves: start and \
+         unlock its nodes, and repeat the command"
+    )]
+    TheftsUnknown(Region),
+    #[error(
+        "a thief could read what `{0}` stores, and so the new secret: run `meridian region rekey {0}` \
+         first"
+    )]
+    NeedsRekey(Region),
+    #[error(
+        "`{}` is missing or in clear, although no other data Region is known to be unsealed. The new \
+         Region's disks would open every key that you replicate there: run `meridian root-key seal \
+         --file` for it, or pass --unsealed",
+        .0.display()
+    )]
+    BesideSealed(PathBuf),
+    #[error(
         "{1} exposed keys of {0} are not rotated yet, perhaps because one of their Regions is down"
     )]
     NotRotated(Region, u64),

@@ -193,7 +193,9 @@ impl KitReplacement<'_> {
         // Once some Regions have new certificates, `theft` could not replace the old kit.
         let exposures = Exposures::recorded(access).await;
         let mut regions = leaders.0.iter().map(|it| &it.view.region);
-        if let Some(robbed) = regions.find(|it| exposures.lists_node_of(it)) {
+        let needs_rekey =
+            |it: &_| exposures.lists_node_of(it) && exposures.lists_signing_key_of(it);
+        if let Some(robbed) = regions.find(|it| needs_rekey(it)) {
             return Err(crate::KeyError::ThiefMayBeMember(robbed.clone()).into());
         }
         if !path.exists() {

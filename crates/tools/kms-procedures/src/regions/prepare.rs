@@ -1,6 +1,6 @@
 //! Generates the keys and the identity of a new Region. Contacts nobody.
 
-use kms_admin::{first_keys::write_region_keys, node_file::Role};
+use kms_admin::{access::Access, first_keys::write_region_keys, node_file::Role};
 use kms_os::{
     error::{cannot_create, damaged, io_error},
     file::{secret_dir, write_private},
@@ -53,6 +53,23 @@ impl PreparedRegion {
         };
         let text = kms_os::file::read_text_file(&path).map_err(io_error("read", &path))?;
         Ok(serde_json::from_str(&text).map_err(damaged(&path))?)
+    }
+
+    /// Refuses the deployment's first root key in clear, which would undo the others' seals.
+    /// `path` is what [`Self::read`] was given.
+    pub async fn check_seal(&self, path: &Path, access: &Access) -> Result<(), ProcedureError> {
+        let root_key = match path.is_dir() {
+            true => path.join("root.key"),
+            false => path.with_file_name("root.key"),
+        };
+        if self.role == Role::Witness || FileProvider::new(&root_key).is_sealed().unwrap_or(false) {
+            return Ok(());
+        }
+        let views = access.with_all_regions().await?.views().await?;
+        match views.iter().any(|it| it.is_root_key_sealed == Some(false)) {
+            true => Ok(()),
+            false => Err(KeyError::BesideSealed(root_key).into()),
+        }
     }
 }
 

@@ -43,15 +43,21 @@ pub(super) fn members<R: Ord + Copy>(
         .collect()
 }
 
+/// Returns `true` if another node has taken this number since the plan.
+pub(super) fn has_other_key(node: NodeId, planned: &RegionPins, pinned: &RegionPins) -> bool {
+    let pins = planned.get(&node).zip(pinned.get(&node));
+    pins.is_some_and(|(before, now)| before.key() != now.key())
+}
+
 /// Returns the members whose keys the plan has not shown. First pins have their own proof.
 pub(super) fn newcomers(
     planned: &RegionPins,
     pinned: &RegionPins,
     listed: impl Iterator<Item = NodeId>,
 ) -> BTreeSet<NodeId> {
-    let is_new = |node: &NodeId| match planned.get(node) {
-        Some(before) => pinned.get(node).is_some_and(|it| it.key() != before.key()),
-        None => !planned.is_empty(),
+    let is_new = |node: &NodeId| match planned.contains_key(node) {
+        true => has_other_key(*node, planned, pinned),
+        false => !planned.is_empty(),
     };
     listed
         .chain(pinned.keys().copied())

@@ -18,9 +18,7 @@ use kms_types::Region;
 use std::path::Path;
 
 use super::key_of;
-use crate::{
-    KeyError, ProcedureError, delivery::Addressee, files, kit::Kit, pins, thefts::Exposures,
-};
+use crate::{ProcedureError, delivery::Addressee, files, kit::Kit, pins, thefts::Exposures};
 
 /// The certificates that a replacement gives to the nodes.
 pub(super) struct NodeFiles<'a> {
@@ -117,9 +115,7 @@ impl NodeFiles<'_> {
         member: &Member,
         step: DeliveryStep,
     ) -> Result<(), ProcedureError> {
-        if self.exposures.lists_node_of(region) {
-            return Err(KeyError::ThiefMayBeMember(region.clone()).into());
-        }
+        self.exposures.check_may_get_secrets(region)?;
         let read = |name| {
             let path = dir.join(name);
             read_to_string(&path).map_err(io_error("read", &path))
