@@ -1,9 +1,12 @@
 """With the kit, a job replaces a secret in one run, without a copy, an edit or a restart."""
 
 import configparser
+import pathlib
 import re
 import shutil
 import ssl
+import subprocess
+import time
 import uuid
 
 import pytest
@@ -11,6 +14,8 @@ import pytest
 from harness.cluster import wait_until
 from harness.deliveries import assert_decrypts, follow, key_lines, load
 from harness.production import EAST, WEST, WITNESS, Production, install, outcome, until
+
+SLOW_DISK = pathlib.Path(__file__).parents[1] / "harness" / "slow_disk.c"
 
 
 @pytest.fixture
@@ -205,6 +210,35 @@ def test_a_root_secret_is_replaced_without_an_edit(site):
     assert not site.alarms()
 
 
+def test_a_root_secret_is_replaced_while_the_home_encrypts_it_anew(binary, tmp_path, monkeypatch):
+    with Production(tmp_path, {EAST: 1}) as site:
+        library, control = tmp_path / "slow_disk.so", tmp_path / "delay"
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, SLOW_DISK], check=True)
+        with monkeypatch.context() as variables:
+            variables.setenv("LD_PRELOAD", str(library))
+            variables.setenv("SLOW_DISK_CONTROL", str(control))
+            site.restart(*site.nodes)
+        # A new domain key starts a renewal within a second, whose entry then waits for the disk.
+        control.write_text("700 .seg")
+        name = site.root_key[0]
+        for delay_s in (0.3, 0.7, 1.1):
+            site.run("domain-key", "rotate")
+            time.sleep(delay_s)
+            site.run("secrets", "--replace", name, "--kit", site.kit, "--confirm", name)
+
+
+def test_a_region_that_cannot_be_asked_about_thefts_gets_no_secret(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        [node] = site.nodes
+        site.run("root-key", "seal", "--kit", site.kit, "--new-shares", "2/2", "--output", site.path("shares"))
+        site.fails("secrets", "--stolen-node", EAST)
+        node.kill()
+        site.start(node, wait=False)
+        wait_until(lambda: "root-key unlock" in site.alarms(), "the node is locked")
+        assert "reported as stolen" in site.fails("cert", "renew", "--kit", site.kit)
+        assert not list(node.directory.glob("delivered/*/issuer*"))
+
+
 def change_the_outdated_root_key(node):
     with (node.directory / "root.key").open("a") as file:
         file.write("\n")
@@ -243,6 +277,10 @@ def test_a_sealed_model_from_before_a_delivery_needs_the_kit(binary, tmp_path):
         other = shutil.copytree(site.operator, site.path("other"), ignore=shutil.ignore_patterns("saved-keys"))
         assert "may predate" in site.fails(*prepare, "--kit", site.kit, operator=other)
         site.run(*prepare, "--kit", site.kit)
+        # As on a node that was prepared later, the configured file has the present key.
+        [delivered] = site.nodes[0].directory.glob("delivered/*/root.key")
+        install(delivered, site.nodes[0].directory)
+        assert "may predate" in site.fails(*prepare[:-1], site.path("third"), "--ca-dir", unpacked)
 
 
 @pytest.mark.parametrize("is_changed", [False, True])

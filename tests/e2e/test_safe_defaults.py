@@ -19,7 +19,7 @@ from botocore.credentials import Credentials
 from compat.stored.clock import Clock
 from harness import releases
 from harness.cluster import Cluster, meridian, wait_until
-from harness.production import EAST, Production, outcome
+from harness.production import EAST, WEST, Production, outcome
 
 ONE_NODE = f"--region={EAST}=127.0.0.1"
 
@@ -120,24 +120,62 @@ def test_a_passphrase_on_the_disk_of_a_reachable_nodes_root_key_is_an_alarm(bina
         assert "allow_weak_seal" not in alarms_when_reachable(site, *flags)
 
 
-def test_a_backup_directory_that_is_not_the_leaders_is_an_alarm(binary, tmp_path):
+def test_plain_http_beside_tls_on_a_reachable_node_is_an_alarm(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        [node] = site.nodes
+        node.config.write_text(node.config.read_text().replace("plain_http = false", "plain_http = true"))
+        assert "plain_http" not in alarms_when_reachable(site)
+        flags = "--listen-api", "0.0.0.0:0"
+        assert "plain_http" in alarms_when_reachable(site, *flags)
+        node.config.write_text(f"allow_plaintext_api = true\n{node.config.read_text()}")
+        assert "plain_http" not in alarms_when_reachable(site, *flags)
+
+
+def test_a_command_never_guesses_the_region_that_it_changes_or_explains(binary, tmp_path):
+    with Production(tmp_path, {EAST: 2, WEST: 1}) as site:
+        before = site.view(EAST)
+        for command in (["node", "remove", 2], ["domain-key", "rotate"], ["root-key", "rotate", "--kit", site.kit]):
+            refused = site.run(*command, check=False)
+            assert refused.returncode == 2 and f"--in with one of {EAST}, {WEST}" in refused.stderr
+        after = site.view(EAST)
+        assert len(after["members"]) == 2 and after["domain_keys"] == before["domain_keys"]
+        arn = site.kms(WEST).describe_key(KeyId=site.create_key(EAST, WEST))["KeyMetadata"]["Arn"]
+        user, _ = site.create_user(EAST)
+        assert arn in site.run("authz", "explain", "--principal", user, "--action", "Decrypt", "--key", arn).stdout
+
+
+def test_a_region_with_a_clear_root_key_joins_a_sealed_deployment_only_by_choice(binary, tmp_path):
+    with Production(tmp_path, {EAST: 1}) as site:
+        seal = ["root-key", "seal", "--new-passphrase-file", site.passphrase]
+        site.run(*seal, "--kit", site.kit)
+        site.run("region", "prepare", WEST, "--output", new := site.path(WEST))
+        invite = ["region", "invite", new, "--node", f"{next(site.hosts)}:9101"]
+        assert "--unsealed" in site.fails(*invite) and not site.view(EAST)["directory"].get("pending")
+        site.run(*invite, "--unsealed")
+        site.run(*seal, "--file", new / "root.key")
+        site.run(*invite)
+
+
+@pytest.mark.parametrize("every_s", [1, pytest.param(3600, marks=pytest.mark.full)])
+def test_a_backup_directory_that_is_not_the_leaders_is_an_alarm(binary, tmp_path, every_s):
     with Production(tmp_path, {EAST: 3}) as site:
         node, own = site.nodes[2], site.path("own")
         own.mkdir()
         site.run("node", "transfer-leader", 1)
         node.config.write_text(node.config.read_text().replace(str(site.backups), str(own)))
-        add_setting(node, "[backup]", "every_s = 1")
+        add_setting(node, "[backup]", f"every_s = {every_s}\nallow_same_disk = true")
         site.restart(node)
-        wait_until(lambda: "cannot find the leader's backups" in site.alarms(), "the alarm")
+        wait_until(lambda: "cannot find the leader's backups" in site.alarms(), "the alarm", timeout_s=120)
         own.rename(site.path("moved"))
         own.symlink_to(site.backups)
         wait_until(lambda: not site.alarms(), "no alarm")
 
 
-def test_audit_records_that_no_query_reads_are_an_alarm(binary, tmp_path):
+@pytest.mark.parametrize("name", ["audit-1.jsonl.0.unplaced", "audit-1.lost"])
+def test_audit_records_that_no_query_reads_are_an_alarm(binary, tmp_path, name):
     with Production(tmp_path, {EAST: 1}) as site:
         [node] = site.nodes
-        file = node.directory / "data" / "audit" / "audit-1.jsonl.0.unplaced"
+        file = node.directory / "data" / "audit" / name
         file.touch()
         site.restart(node)
         assert file.name in site.fails("status")

@@ -135,7 +135,8 @@ def test_with_read_only_files_the_operator_copies_them_and_the_command_does_the_
 def test_a_routine_job_gives_a_reported_thief_nothing(site):
     site.fails("secrets", "--stolen-node", EAST)
     name = site.root_key[0]
-    for job in (["root-key", "rotate"], ["cert", "renew"], ["secrets", "--replace", name, "--confirm", name]):
+    secret = ["secrets", "--replace", name, "--confirm", name]
+    for job in (["root-key", "rotate", "--in", EAST], ["cert", "renew"], secret):
         assert "meridian theft" in site.fails(*job, "--kit", site.kit)
     replace = ["kit", "replace", "--kit", site.kit, "--output", site.path("kit"), "--confirm", "retire"]
     assert "meridian theft" in site.fails(*replace) and not list(site.output.glob("*/delivered"))

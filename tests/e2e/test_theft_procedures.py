@@ -116,6 +116,21 @@ def test_an_alarm_stays_until_no_copied_secret_works(tmp_path, stolen):
         assert "cannot unwrap domain key" in site.fails("restore", *disk, "--root-key", old_root_key)
 
 
+def test_a_reported_theft_counts_in_a_rekey_without_the_flag(tmp_path):
+    with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
+        _, files = begin_rekey(site, EAST)
+        stolen = (files / "signing.key").read_text()
+        site.fails("secrets", "--stolen-node", EAST)
+        _, access_key = site.create_user(EAST)
+        command = ["region", "rekey", EAST, "--files", files, "--confirm", EAST]
+        site.fails(*command)
+        assert (files / "signing.key").read_text() != stolen, "the keys of the routine rekey were on the stolen node"
+        for name in ("root.key", "signing.key"):
+            install(files / name, site.nodes[0].directory)
+        assert access_key[0] in finish_rekey(site, command)
+        assert exposed(site) == {"issuer", "credential", "access-key", "sessions"}
+
+
 def test_a_routine_rekey_lists_the_credentials_and_raises_no_alarm(tmp_path):
     with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
         said = rekey(site, EAST)
