@@ -137,6 +137,8 @@ def test_a_replacement_names_each_file_that_a_node_still_lacks(site):
             if each.region != EAST or file.stem != "issuer":
                 install(file, each.directory)
     [east] = site.of(EAST)
+    # Otherwise the command would deliver what it lacks.
+    (east.directory / "delivered").touch()
     lacks_issuer = f"issuer.pem replaces {east.directory}/issuer.pem"
     assert re.findall(r"\S+ replaces [^,\n]*", site.fails(*replace)) == [
         f"node.pem replaces {certificate}",

@@ -131,6 +131,24 @@ def test_plain_http_beside_tls_on_a_reachable_node_is_an_alarm(binary, tmp_path)
         assert "plain_http" not in alarms_when_reachable(site, *flags)
 
 
+def test_a_credential_that_only_some_nodes_have_or_that_an_added_region_has_copied_is_an_alarm(binary, tmp_path):
+    with Production(tmp_path, {EAST: 2}) as site:
+        node = site.nodes[1]
+        original = node.config.read_text()
+        node.config.write_text(f'{original}\n[[credential]]\naccount = "444455556666"\naccess_key_id = "AKIAOTHER"\n')
+        site.restart(node)
+        assert "different [[credential]]" in site.fails("status")
+        node.config.write_text(original)
+        site.restart(node)
+
+        site.add_region(WEST)
+        [added] = site.of(WEST)
+        wait_until(lambda: not site.alarms(), "no alarm")
+        add_setting(added, "[[credential]]", f'secret_access_key = "{site.root_key[1]}"')
+        site.restart(added)
+        wait_until(lambda: "Only the identity home needs it" in site.alarms(), "the alarm")
+
+
 def test_a_command_never_guesses_the_region_that_it_changes_or_explains(binary, tmp_path):
     with Production(tmp_path, {EAST: 2, WEST: 1}) as site:
         before = site.view(EAST)

@@ -85,7 +85,8 @@ pub struct NodeConfig {
     /// TLS settings of the API port. If absent, the port serves plain HTTP, on loopback only.
     pub api_tls: Option<kms_pki::api_tls::TlsFiles>,
     /// Lets an API port without `[api_tls]` listen beyond loopback, where the network can read
-    /// plaintexts and data keys.
+    /// plaintexts and data keys. Also ends the alarms about `plain_http` and an `http://` address in
+    /// `keys_url`.
     #[serde(default)]
     pub allow_plaintext_api: bool,
     /// The Region's root key; absent on a witness.

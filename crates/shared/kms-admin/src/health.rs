@@ -106,6 +106,19 @@ impl Observations {
                 clear.node
             ));
         }
+        let is_member = |view: &&NodeView| best.members.iter().any(|it| it.node == view.node);
+        let mut members = self.views_of(region).filter(is_member);
+        let differs = |it: &&NodeView| {
+            let digests = it.callers_digest.as_ref().zip(best.callers_digest.as_ref());
+            digests.is_some_and(|(own, other)| own != other)
+        };
+        if let Some(other) = members.find(differs) {
+            health.alarms.push(format!(
+                "nodes {} and {} have different [[credential]] or [[service]] entries, so one that \
+                 you have removed may still work: make them equal, and restart the changed nodes",
+                best.node, other.node
+            ));
+        }
         let split = check_one_copy(self.views_of(region)).err();
         health.alarms.extend(split.map(|error| error.to_string()));
         health.availability = match (

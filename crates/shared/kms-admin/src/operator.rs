@@ -82,6 +82,9 @@ pub struct NodeView {
     /// Whether that file is sealed.
     #[serde(skip)]
     pub is_root_key_sealed: Option<bool>,
+    /// A hash of its configured roots and services.
+    #[serde(skip)]
+    pub callers_digest: Option<Vec<u8>>,
     /// The labels of the PKCS#11 tokens that open that file.
     pub root_key_tokens: Vec<String>,
     /// True if it makes scheduled backups when it leads.
@@ -427,6 +430,7 @@ pub(crate) fn view(status: messages::NodeStatus) -> NodeView {
         root_keys: status.root_keys,
         own_root_key: status.own_root_key,
         is_root_key_sealed: status.is_root_key_sealed,
+        callers_digest: status.callers_digest,
         backups_configured: status.backups_configured,
         root_key_tokens: status.root_key_tokens,
         signing_keys: status.signing_keys,

@@ -11,6 +11,8 @@ use tokio::time::{Duration, Instant};
 
 use super::signed_message::{Counters, ReadError};
 
+/// Regions send a message every second.
+const REMOVED_SENDER_MS: u64 = 20_000;
 /// Newest alarms kept per peer, and of those about none.
 const MOST_ALARMS: usize = 8;
 /// Rotations that are named of those which wait for a peer.
@@ -138,6 +140,8 @@ impl Peers {
         since: (Instant, Timestamp),
     ) -> Self {
         let (started, started_at) = since;
+        let elapsed_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let now = started_at.plus_millis(elapsed_ms);
         let instant = |at: Timestamp| started + Duration::from_millis(at.millis_since(started_at));
         let known = |(region, peer): (&Region, &kms_region::PeerStatus)| {
             let waiting = rotations.by_peer.get(region).cloned().unwrap_or_default();
@@ -167,7 +171,7 @@ impl Peers {
             unsettled_keys: u64::try_from(machine.unsettled_keys).unwrap_or(u64::MAX),
             rotations: rotations.all.clone(),
             alarm_counts: alarms.counts.clone(),
-            alarms: alarms.general.iter().cloned().collect(),
+            alarms: Vec::from_iter(alarms.general.iter().cloned().chain(refusals.alarms(now))),
             messages: (
                 counters.taken.load(Ordering::Relaxed),
                 counters.refused.load(Ordering::Relaxed),
@@ -282,15 +286,39 @@ pub(super) struct Refusals(BTreeMap<Region, Refused>);
 struct Refused {
     by_reason: BTreeMap<&'static str, u64>,
     last: Option<String>,
+    /// The first and the last of the recent messages from an incarnation that was removed.
+    from_removed: Option<(Timestamp, Timestamp)>,
 }
 
 impl Refusals {
+    /// Returns an alarm for each removed incarnation that has had time to stop, and still sends.
+    pub(super) fn alarms(&self, now: Timestamp) -> impl Iterator<Item = String> {
+        self.0.iter().filter_map(move |(region, refused)| {
+            let (first, last) = refused.from_removed?;
+            let is_lasting = last.millis_since(first) >= REMOVED_SENDER_MS;
+            (is_lasting && now.millis_since(last) < REMOVED_SENDER_MS).then(|| {
+                format!(
+                    "an old copy of `{region}` still runs, and may serve keys that you have since \
+                     revoked: stop its nodes, and destroy their disks"
+                )
+            })
+        })
+    }
+
     pub(super) fn add(&mut self, error: &ReadError, at: Timestamp) {
         let Some((region, reason)) = sender(error) else {
             return;
         };
         let refused = self.0.entry(region.clone()).or_default();
         *refused.by_reason.entry(reason).or_default() += 1;
+        if matches!(
+            error,
+            ReadError::SenderRefused(SenderRefused::Removed { .. })
+        ) {
+            let recent = (refused.from_removed)
+                .filter(|(_, last)| at.millis_since(*last) < REMOVED_SENDER_MS);
+            refused.from_removed = Some((recent.map_or(at, |(first, _)| first), at));
+        }
         refused.last = Some(format!("{}: {error}", at.to_rfc3339()));
     }
 
@@ -330,5 +358,28 @@ fn sender(error: &ReadError) -> Option<(&Region, &'static str)> {
         | ReadError::WrongDeployment(_)
         | ReadError::WrongReceiver(_)
         | ReadError::Replayed(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removed_incarnation_is_an_alarm_while_it_keeps_sending() {
+        let removed = ReadError::SenderRefused(SenderRefused::Removed {
+            region: "us-east-1".parse().unwrap(),
+            incarnation: kms_types::Incarnation::from_random([1; 16]),
+        });
+        let mut refusals = Refusals::default();
+        for (step, (sends, expected)) in
+            "xx..xxxx...".chars().zip("------!!!--".chars()).enumerate()
+        {
+            let now = Timestamp::from_millis(step as u64 * 10_000);
+            if sends == 'x' {
+                refusals.add(&removed, now);
+            }
+            assert_eq!(refusals.alarms(now).count() == 1, expected == '!', "{step}");
+        }
     }
 }

@@ -71,6 +71,7 @@ impl Admin {
                 .into_iter()
                 .chain(access_keys::alarm(&state))
                 .chain(self.access_keys.alarms(&state))
+                .chain(self.access_keys.copied_secret_alarm(&state, &self.config))
                 .chain(self.root_tokens.alarms())
                 .chain(self.key_files.alarm(&state, &self.config))
                 .chain(signing_keys::alarm(
@@ -121,6 +122,7 @@ impl Admin {
             ),
             root_key_tokens: self.root_tokens.holding(),
             is_locked: !self.access_keys.keyring.opens(&state),
+            callers_digest: Some(self.access_keys.configured.digest()),
             is_root_key_sealed: self.key_files.seal.is_sealed(),
             needs_unlock: self.key_files.seal.is_locked(),
             own_root_key: domain_keys::own_root_key(&self.access_keys.keyring),

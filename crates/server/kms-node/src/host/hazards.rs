@@ -1,11 +1,13 @@
 //! Alarms about the host: settings and storage that defeat TLS, the backups or the seal, and audit
 //! records that no query reads.
 
+use http::{Uri, uri::Scheme};
 use kms_archive::Location;
 use kms_os::platform::{is_ephemeral, is_in_memory, may_swap};
 use kms_rootkey::FileProvider;
 use std::{
     fs, io,
+    net::IpAddr,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::Arc,
@@ -21,17 +23,18 @@ const INTERVAL: Duration = Duration::from_secs(10);
 type Finding = io::Result<Option<String>>;
 type Check = fn(&NodeConfig) -> Finding;
 
-const CHECKS: [(&str, Check); 3] = [
+const CHECKS: [(&str, Check); 4] = [
     ("keep backups apart from the data", backups_with_data),
     ("keep the sealed root key off the disk", weak_seal),
     ("encrypt every API request", plain_http),
+    ("authenticate the keys of a token issuer", plain_keys_url),
 ];
 
 pub(crate) async fn watch(config: Arc<NodeConfig>) {
     // A deployment on one machine's loopback has no other disk, and no network.
-    let checks = CHECKS
-        .iter()
-        .filter(|_| !config.listen.cluster.ip().is_loopback());
+    let ports = [config.listen.cluster, config.listen.api];
+    let is_reachable = ports.iter().any(|it| !it.ip().to_canonical().is_loopback());
+    let checks = CHECKS.iter().filter(|_| is_reachable);
     loop {
         for (task, check) in checks.clone() {
             let own = config.clone();
@@ -85,12 +88,34 @@ fn missing_records(directory: &Path) -> Finding {
 }
 
 fn plain_http(config: &NodeConfig) -> Finding {
-    let is_offered = config.api_tls.as_ref().is_some_and(|it| it.plain_http);
+    let of_proxy = config.xks_proxy.iter().map(|proxy| &proxy.tls);
+    let is_offered = of_proxy.chain(&config.api_tls).any(|it| it.plain_http);
     Ok((is_offered && config.must_encrypt_api()).then(|| {
         "`plain_http` lets data keys cross the network in clear. Remove it once no new audit record \
          lacks `tlsDetails`. If the network is encrypted, set `allow_plaintext_api = true`"
             .into()
     }))
+}
+
+fn plain_keys_url(config: &NodeConfig) -> Finding {
+    let mut urls = config.oidc_issuers.iter().flat_map(|it| &it.keys_url);
+    let plain = urls.find(|url| !config.allow_plaintext_api && is_plain_beyond_loopback(url));
+    Ok(plain.map(|url| {
+        format!(
+            "whoever is on the way to `{url}` can assume its roles. Use https. If the network is \
+             encrypted, set `allow_plaintext_api = true`"
+        )
+    }))
+}
+
+/// An address that does not parse has an alarm of its own, because no keys are read.
+fn is_plain_beyond_loopback(url: &str) -> bool {
+    url.parse::<Uri>().is_ok_and(|url| {
+        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+        let is_loopback =
+            host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
+        url.scheme() == Some(&Scheme::HTTP) && !is_loopback
+    })
 }
 
 fn backups_with_data(config: &NodeConfig) -> Finding {
@@ -192,6 +217,20 @@ mod tests {
             fs::write(audit.join(name), "").unwrap();
             assert!(alarm().await.unwrap().contains(name));
             fs::remove_file(audit.join(name)).unwrap();
+        }
+    }
+
+    #[test]
+    fn keys_may_be_fetched_in_clear_only_from_this_machine() {
+        for (url, expected) in [
+            ("http://issuer.example/jwks", true),
+            ("HTTP://10.0.0.1:8080/jwks", true),
+            ("http://localhost.example/jwks", true),
+            ("https://issuer.example/jwks", false),
+            ("http://localhost:8080/jwks", false),
+            ("http://[::1]/jwks", false),
+        ] {
+            assert_eq!(is_plain_beyond_loopback(url), expected, "{url}");
         }
     }
 

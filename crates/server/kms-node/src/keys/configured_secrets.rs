@@ -6,6 +6,7 @@ use kms_state::{Outcome, State};
 use std::{collections::BTreeSet, time::Duration};
 
 use super::access_keys::AccessKeys;
+use crate::NodeConfig;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -62,6 +63,21 @@ impl AccessKeys {
         let mut secrets = self.configured.secrets();
         secrets.retain(|secret| self.standing(state, secret).may_renew());
         secrets
+    }
+
+    /// The configuration of an invited Region is often a copy of the home's.
+    pub(crate) fn copied_secret_alarm(&self, state: &State, config: &NodeConfig) -> Option<String> {
+        let (home, _) = state.identity_home()?;
+        let is_guest = config.invitation.is_some() && *home != config.region;
+        let mut secrets = self.configured.secrets().into_iter();
+        let copied =
+            secrets.find(|it| is_guest && self.standing(state, it) == SecretStanding::Current)?;
+        Some(format!(
+            "the configuration has the secret of access key {}, with which this node's disk opens \
+             every Region. Only the identity home needs it: remove `secret_access_key`, and restart \
+             the node",
+            copied.id
+        ))
     }
 
     pub(super) fn file_alarms(&self, state: &State) -> BTreeSet<String> {

@@ -75,6 +75,14 @@ impl ConfiguredCredentials {
         }
     }
 
+    /// Equal on nodes that know the same callers. It covers no secret.
+    pub(crate) fn digest(&self) -> Vec<u8> {
+        let entries = self.named.iter();
+        let entries = entries.map(|(id, it)| (id, (&it.principal, it.acts_for_callers)));
+        let sorted = std::collections::BTreeMap::from_iter(entries);
+        kms_crypto::sha256(&[&kms_state::encode(&sorted)]).into()
+    }
+
     /// Who an access key id stands for by itself, in a local cluster.
     fn well_known(&self, id: &str) -> Option<Credential> {
         let secret = self.well_known_secret.clone()?;
