@@ -44,6 +44,7 @@ mod kind;
 mod narrowing;
 mod operator;
 mod parse;
+mod partial;
 mod policy;
 mod principal;
 mod shared_oidc;
@@ -63,6 +64,7 @@ pub use evaluate::{Grants, Guarded, NoGrants, Request, Target, could_be_allowed,
 pub use explain::{Miss, PolicyTrace, StatementTrace, trace};
 pub use kind::PolicyKind;
 pub use narrowing::only_takes_away;
+pub use partial::{OpenCondition, PartialRequest, PossibleMatch};
 pub use policy::{Effect, Policy};
 pub use principal::{NamedPrincipal, PrincipalPattern};
 pub use shared_oidc::TenantCheck;

@@ -175,6 +175,14 @@ impl Template {
         })
     }
 
+    /// The condition keys that its variables stand for, in lower case.
+    pub(crate) fn variables(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter_map(|part| match part {
+            Part::Variable { key, .. } => key.as_deref(),
+            Part::Literal(_) | Part::One | Part::Many => None,
+        })
+    }
+
     pub(crate) fn has_variables(&self) -> bool {
         self.0
             .iter()
