@@ -152,7 +152,8 @@ def test_a_credential_that_only_some_nodes_have_or_that_an_added_region_has_copi
 def test_a_command_never_guesses_the_region_that_it_changes_or_explains(binary, tmp_path):
     with Production(tmp_path, {EAST: 2, WEST: 1}) as site:
         before = site.view(EAST)
-        for command in (["node", "remove", 2], ["domain-key", "rotate"], ["root-key", "rotate", "--kit", site.kit]):
+        of_keys = ["domain-key", "rotate"], ["root-key", "rotate", "--kit", site.kit], ["root-key", "unlock"]
+        for command in (["node", "remove", 2], *of_keys):
             refused = site.run(*command, check=False)
             assert refused.returncode == 2 and f"--in with one of {EAST}, {WEST}" in refused.stderr
         after = site.view(EAST)

@@ -142,10 +142,18 @@ def test_a_routine_job_gives_a_reported_thief_nothing(site):
     assert "meridian theft" in site.fails(*replace) and not list(site.output.glob("*/delivered"))
     command, output = theft(site, steal(site, site.nodes[2]))
     assert f"node 2 at {site.nodes[1].address}" in site.fails(*command[:-2])
+    site.fails("secrets", "--stolen-node", WEST)
     assert "`meridian secrets --acknowledge node-key`" in site.fails(*command)
     follow(site, output)
-    site.run("secrets", "--acknowledge", "node-key", check=False)
-    site.run(*command)
+    exposed = {entry["kind"]: entry["regions"] for entry in site.json("secrets", check=False)["exposed"]}
+    assert exposed["node-key"] == [WEST], "the plan has vouched only for the members of its own Region"
+
+
+def test_a_theft_that_was_reported_earlier_still_takes_one_command(binary, tmp_path):
+    with Production(tmp_path, {EAST: 3}) as site:
+        site.fails("secrets", "--stolen-node", EAST)
+        command, _ = theft(site, steal(site, site.nodes[2]))
+        assert set(listed(site.json(*command))) <= FOR_THE_OPERATOR
 
 
 def test_a_rekey_after_a_report_lists_what_was_made_in_between(binary, tmp_path):

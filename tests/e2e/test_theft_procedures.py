@@ -131,6 +131,15 @@ def test_a_reported_theft_counts_in_a_rekey_without_the_flag(tmp_path):
         assert exposed(site) == {"issuer", "credential", "access-key", "sessions"}
 
 
+def test_a_node_that_is_removed_only_after_the_rekey_exposes_the_new_keys(tmp_path):
+    with Production(tmp_path, {EAST: 3}, scheduled_backups=False) as site:
+        site.fails("secrets", "--stolen-node", EAST)
+        rekey(site, EAST)
+        assert "root-key" not in exposed(site)
+        assert "exposed again" in site.fails("node", "remove", 3)
+        assert {"signing-key", "root-key", "domain-key"} <= exposed(site)
+
+
 def test_a_routine_rekey_lists_the_credentials_and_raises_no_alarm(tmp_path):
     with Production(tmp_path, {EAST: 1}, scheduled_backups=False) as site:
         said = rekey(site, EAST)

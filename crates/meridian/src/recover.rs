@@ -138,8 +138,8 @@ async fn finish(
     if args.restrictions.seals() {
         kms_os::say_err!(
             "The root keys are sealed. Start the nodes with their passphrase or tokens, or run \
-             `meridian root-key unlock --operator {}`. Any shares are in `REGION-shares`: give \
-             each to another person.",
+             `meridian root-key unlock --operator {} --in REGION` for each. Any shares are in \
+             `REGION-shares`: give each to another person.",
             dir.join("operator").display()
         );
     }

@@ -74,7 +74,7 @@ pub enum DomainKeyCommand {
 /// Which Region, and how it is reached.
 #[derive(Debug, Args)]
 pub struct RegionArgs {
-    /// The Region. A change of its keys needs it if a deployment has several data Regions
+    /// The Region. Changing or unlocking its keys needs it if a deployment has several data Regions
     /// [default: that of --admin, or the first].
     #[arg(long = "in", value_name = "REGION")]
     region: Option<Region>,
@@ -211,6 +211,7 @@ async fn deliver(
 }
 
 async fn unlock(args: &UnlockArgs) -> Result<(), Failure> {
+    let access = args.region.open_for_change()?;
     let request = match args.opener.opener()? {
         Opener::Passphrase(passphrase) => messages::UnlockRootKeyRequest {
             passphrase: Some(passphrase.as_str().to_owned()),
@@ -225,7 +226,6 @@ async fn unlock(args: &UnlockArgs) -> Result<(), Failure> {
                 .collect(),
         },
     };
-    let access = args.region.access.open()?;
     let report = root_key::unlock(&access, args.region.region.as_ref(), &request).await?;
     for summary in &report.steps {
         print_summary(summary, args.region.json);

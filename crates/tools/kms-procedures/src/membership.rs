@@ -19,7 +19,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use self::{goal::NodeGoal, journal::RemovalJournal};
-use crate::{ChangeReport, ProcedureError, Remainder, pins::parse_region};
+use crate::{
+    ChangeReport, ProcedureError, Remainder,
+    pins::parse_region,
+    thefts::{self, Theft},
+};
 
 /// A leader hears each running member within this time, also in an idle Region.
 const HEARD_WAIT: Duration = Duration::from_secs(3);
@@ -106,7 +110,7 @@ impl<'a> Membership<'a> {
                 self.report.steps.push(format!("node {node} is removed"));
                 Ok(())
             }
-            _ => self.remove_member(node, confirm).await,
+            _ => self.remove_member(&before, node, confirm).await,
         };
         // The others may be too few to outvote its pin.
         if removed.is_ok() {
@@ -137,7 +141,7 @@ impl<'a> Membership<'a> {
         let messages::Member { cluster, api, .. } = journal.member(&before).unwrap_or_default();
         if before.members.iter().any(|member| member.node == node) {
             self.await_replacement(&before, node).await?;
-            self.remove_member(node, confirm).await?;
+            self.remove_member(&before, node, confirm).await?;
             self.unpin(&before, node)?;
         }
         let added = async {
@@ -280,6 +284,7 @@ impl<'a> Membership<'a> {
     /// A leader hands over before it goes, so that this may need two nodes.
     async fn remove_member(
         &mut self,
+        before: &messages::NodeStatus,
         node: NodeId,
         confirm: &ConfirmArgs,
     ) -> Result<(), ProcedureError> {
@@ -291,12 +296,26 @@ impl<'a> Membership<'a> {
             let command = Command::RemoveNode(request.clone());
             request.confirmation = confirm.of_command(leader, command).await?;
             let is_confirmed = !request.confirmation.is_empty();
+            let exposed = leader.exposures(Default::default()).await?;
             let reply = leader.remove_node(request).await?;
-            Ok((reply, is_confirmed))
+            Ok((reply, is_confirmed, exposed))
         };
-        let (reply, is_confirmed) = self.access.command(self.region, remove).await?;
+        let (reply, is_confirmed, exposed) = self.access.command(self.region, remove).await?;
         self.accepts_outage = is_confirmed;
         self.report.steps.push(reply.summary);
+        let region = &parse_region(&before.region)?;
+        if thefts::was_rekeyed_with_thief(&exposed, region) {
+            let theft = Theft::of_node(region, before);
+            let reported = thefts::report_noted(self.access, theft, |_| Ok(())).await;
+            self.report
+                .remainders
+                .push(Remainder::RemovedAfterRekey(node));
+            self.report.remainders.extend(
+                reported
+                    .err()
+                    .map(|it| Remainder::unchecked("that is recorded", &it)),
+            );
+        }
         if reply.lacks_audit_copy {
             self.report.remainders.push(Remainder::Unchecked {
                 what: format!("the newest audit records of node {node} have a copy"),

@@ -121,6 +121,11 @@ pub enum Remainder {
     )]
     KeysPredateTheft,
     #[error(
+        "a stolen node was not known to be removed, and node {0} had the keys of the last rekey, so \
+         they count as exposed again: see `meridian secrets`"
+    )]
+    RemovedAfterRekey(NodeId),
+    #[error(
         "repeat the command when these nodes can take their new secrets:{}",
         kms_os::table::indented_lines(.0)
     )]

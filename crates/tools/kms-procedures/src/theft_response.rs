@@ -78,6 +78,8 @@ struct Journal {
     is_witness: bool,
     /// The reports that this job may have made.
     reports: BTreeSet<TheftId>,
+    /// The reports from before the plan, with which the operator vouches for the other members.
+    earlier_reports: BTreeSet<TheftId>,
     is_reported: bool,
     is_cut_off: bool,
 }
@@ -175,6 +177,7 @@ impl TheftResponse<'_> {
             pins: Pins::default(),
             is_witness: false,
             reports: BTreeSet::new(),
+            earlier_reports: BTreeSet::new(),
             is_reported: false,
             is_cut_off: false,
         };
@@ -188,6 +191,9 @@ impl TheftResponse<'_> {
                 // If nothing responds, the journal still notes which node it was.
                 _ = access.observe().await;
                 journal.pins = access.operator().pins().get();
+                if journal.pins.of(region).keys().any(|other| other != node) {
+                    journal.earlier_reports = thefts::reports(access).await;
+                }
                 self.next_step(access, region, *node, &journal)
                     .await
                     .losses(region, *node, &journal.pins.of(region))
@@ -295,7 +301,12 @@ impl TheftResponse<'_> {
         for remainder in removal.remainders {
             notify(&format!("warning: {remainder}"));
         }
-        journal.is_cut_off = thefts::acknowledge_removal(access, journal.reports.clone()).await;
+        let mut settled = journal.reports.clone();
+        if !journal.earlier_reports.is_empty() {
+            let own = thefts::reports_about(access, region).await?;
+            settled.extend(&own & &journal.earlier_reports);
+        }
+        journal.is_cut_off = thefts::acknowledge_removal(access, settled).await;
         Ok(self.journal_file()?.write(journal)?)
     }
 

@@ -4,7 +4,7 @@ mod orders;
 
 use kms_admin::{
     access::Access,
-    admin_messages::{ExposuresRequest, NodeStatus},
+    admin_messages::{ExposuresReply, ExposuresRequest, NodeStatus},
 };
 use kms_failover::risk::secrets::{INVENTORY, SecretEntry, SecretKind, StolenFile, is_named};
 use kms_os::table::escape_text;
@@ -119,6 +119,38 @@ pub(crate) async fn acknowledge_removal(access: &Access, thefts: BTreeSet<TheftI
     let mut responders = Responders::find(access).await;
     let delivery = responders.acknowledge(thefts, &["node-key".into()]).await;
     !delivery.accepted.is_empty()
+}
+
+/// Returns the reports that any Region has.
+pub(crate) async fn reports(access: &Access) -> BTreeSet<TheftId> {
+    Responders::find(access).await.thefts()
+}
+
+/// Returns the reports that are about a node of this Region.
+pub(crate) async fn reports_about(
+    access: &Access,
+    region: &Region,
+) -> Result<BTreeSet<TheftId>, ProcedureError> {
+    let mut leader = access.leader(Some(region)).await?;
+    let ids = leader.exposures(Default::default()).await?.own_node_thefts;
+    Ok(ids
+        .iter()
+        .flat_map(|id| id[..].try_into())
+        .map(TheftId)
+        .collect())
+}
+
+/// Returns `true` if the Region has new keys although a stolen node may still be a member.
+pub(crate) fn was_rekeyed_with_thief(exposed: &ExposuresReply, region: &Region) -> bool {
+    let own = exposed
+        .secrets
+        .iter()
+        .filter(|it| it.region == region.as_str());
+    let lists = |kind| {
+        own.clone()
+            .any(|it| SecretEntry::is_among(&it.name, &[kind]))
+    };
+    !exposed.thefts.is_empty() && lists(SecretKind::NodeKey) && !lists(SecretKind::SigningKey)
 }
 
 impl<'a> Theft<'a> {

@@ -5,7 +5,7 @@ use kms_failover::risk::{
     exposure::{Exposure, exposures},
     secrets::{SecretEntry, SecretKind, is_named},
 };
-use kms_state::{Notice, State};
+use kms_state::{Notice, State, StolenItem};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -59,6 +59,12 @@ impl Admin {
                 .collect(),
             secrets: secrets.collect(),
             thefts: state.thefts().map(|(id, _)| id.0.into()).collect(),
+            own_node_thefts: (state.thefts())
+                .filter(|(_, it)| {
+                    it.item == StolenItem::Node && it.regions.contains_key(&self.config.region)
+                })
+                .map(|(id, _)| id.0.into())
+                .collect(),
             time_ms: state.latest_time().as_millis(),
         })
     }

@@ -178,7 +178,8 @@ impl KeyFiles {
             }
             // An enrollment may wait for a quorum, and an unlock must not.
             drop(turn);
-            let why = self.enroll().await.err();
+            // A locked node has its own alarm, and its key may be fine.
+            let why = self.enroll().await.err().filter(|_| !self.seal.is_locked());
             // Once for each reason.
             if why != refused
                 && let Some(why) = &why

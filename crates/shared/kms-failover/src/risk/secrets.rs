@@ -157,8 +157,10 @@ pub const INVENTORY: [SecretEntry; 15] = [
         kind: SecretKind::External,
         name: "external-credentials",
         exposed_by: &[Kit, Node],
-        allows: "Use buckets, HSMs and key stores, and call the XKS proxy as a tenant",
-        replacement: "Change them in those systems, and in the tenants' credential files.",
+        allows: "Use buckets, HSMs and key stores, call the XKS proxy as a tenant, and open later \
+            disks with a stolen passphrase",
+        replacement: "Change them in those systems, and in the tenants' credential files. Give a \
+            sealed Region a new seal with `meridian root-key seal --kit`.",
     },
     SecretEntry {
         kind: SecretKind::OldData,
