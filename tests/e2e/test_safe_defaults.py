@@ -145,6 +145,7 @@ def test_a_credential_that_only_some_nodes_have_or_that_an_added_region_has_copi
         [added] = site.of(WEST)
         wait_until(lambda: not site.alarms(), "no alarm")
         add_setting(added, "[[credential]]", f'secret_access_key = "{site.root_key[1]}"')
+        added.config.chmod(0o600)
         site.restart(added)
         wait_until(lambda: "Only the identity home needs it" in site.alarms(), "the alarm")
 

@@ -140,11 +140,10 @@ def test_a_routine_job_gives_a_reported_thief_nothing(site):
         assert "meridian theft" in site.fails(*job, "--kit", site.kit)
     replace = ["kit", "replace", "--kit", site.kit, "--output", site.path("kit"), "--confirm", "retire"]
     assert "meridian theft" in site.fails(*replace) and not list(site.output.glob("*/delivered"))
-    command, output = theft(site, steal(site, site.nodes[2]))
+    command, _ = theft(site, steal(site, site.nodes[2]))
     assert f"node 2 at {site.nodes[1].address}" in site.fails(*command[:-2])
     site.fails("secrets", "--stolen-node", WEST)
     assert "`meridian secrets --acknowledge node-key`" in site.fails(*command)
-    follow(site, output)
     exposed = {entry["kind"]: entry["regions"] for entry in site.json("secrets", check=False)["exposed"]}
     assert exposed["node-key"] == [WEST], "the plan has vouched only for the members of its own Region"
 
