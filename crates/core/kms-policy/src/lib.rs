@@ -50,6 +50,7 @@ mod principal;
 mod shared_oidc;
 mod steps;
 mod template;
+mod tested;
 #[cfg(test)]
 mod tests;
 
@@ -64,8 +65,9 @@ pub use evaluate::{Grants, Guarded, NoGrants, Request, Target, could_be_allowed,
 pub use explain::{Miss, PolicyTrace, StatementTrace, trace};
 pub use kind::PolicyKind;
 pub use narrowing::only_takes_away;
-pub use partial::{OpenCondition, PartialRequest, PossibleMatch};
+pub use partial::{PartialRequest, PossibleMatch};
 pub use policy::{Effect, Policy};
 pub use principal::{NamedPrincipal, PrincipalPattern};
 pub use shared_oidc::TenantCheck;
 pub use steps::{MOST_STEPS, Steps};
+pub use tested::{ConditionTest, TestedOperand};

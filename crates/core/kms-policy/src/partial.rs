@@ -1,16 +1,10 @@
-//! Evaluates a policy for a request that is only partly known, and gives the values that it tests.
+//! Evaluates a policy for a request that is only partly known.
 
-use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
-use kms_types::{AccountId, Principal, Timestamp};
+use kms_types::{AccountId, Principal};
 
 use crate::{
-    Context, Effect, Policy, Steps, Value,
-    arn_pattern::ArnPattern,
-    condition::Condition,
-    glob::Piece,
-    operator::{Operand, Test},
+    ConditionTest, Context, Effect, Policy, Steps,
     policy::{Conditions, Statement, Subject},
-    template::Template,
 };
 
 /// Any request of a caller for a resource.
@@ -27,7 +21,7 @@ pub struct PartialRequest<'a> {
 }
 
 /// A statement that applies to such a request if it has its action, and the open conditions hold.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct PossibleMatch<'p> {
     /// Its place in the policy.
     pub index: usize,
@@ -36,18 +30,7 @@ pub struct PossibleMatch<'p> {
     /// Whether it names the caller itself, its role, and its account.
     pub names: [bool; 3],
     /// The conditions that the known keys do not decide.
-    pub open: Vec<OpenCondition<'p>>,
-}
-
-/// One line of a Condition block.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OpenCondition<'p> {
-    /// As it is written.
-    pub operator: &'p str,
-    /// As it is written.
-    pub key: &'p str,
-    /// The keys of the policy variables in its values, in lower case.
-    pub variables: Vec<&'p str>,
+    pub open: Vec<ConditionTest<'p>>,
 }
 
 impl Policy {
@@ -71,22 +54,6 @@ impl Policy {
         let statement = self.statements.get(index);
         statement.is_some_and(|it| it.covers_action(&subject))
     }
-
-    /// Returns the values on both sides of each test of the statement at `index`, with their keys
-    /// as written. `filler` stands for each `*`, and `context` has the values of variables.
-    pub fn tested_values(
-        &self,
-        index: usize,
-        context: &Context,
-        filler: &str,
-    ) -> Vec<(&str, Value)> {
-        let conditions = self.statements.get(index).into_iter();
-        let values = conditions.flat_map(|it| &it.conditions).flat_map(|it| {
-            let values = it.examples(context, filler);
-            values.map(|value| (&*it.name, value))
-        });
-        values.collect()
-    }
 }
 
 const ANYBODY: Principal = Principal::Root {
@@ -109,15 +76,9 @@ impl Statement {
         }
         let mut open = Vec::new();
         for condition in &self.conditions {
-            let templates = condition.operands.iter().flat_map(templates);
-            let variables = Vec::from_iter(templates.flat_map(Template::variables));
-            let mut keys = variables.iter().copied().chain([&*condition.key]);
-            if !keys.all(request.is_known) {
-                open.push(OpenCondition {
-                    operator: &condition.operator.name,
-                    key: &condition.name,
-                    variables,
-                });
+            let test = ConditionTest(condition);
+            if !test.variables().chain([test.key()]).all(request.is_known) {
+                open.push(test);
             } else if !condition.holds(request.context, self.effect, subject.steps) {
                 return None;
             }
@@ -129,62 +90,6 @@ impl Statement {
             open,
         })
     }
-}
-
-impl Condition {
-    fn examples(&self, context: &Context, filler: &str) -> impl Iterator<Item = Value> {
-        self.operands.iter().flat_map(move |operand| match operand {
-            // Whether the key is absent is no value.
-            _ if self.operator.test == Test::Null => Vec::new(),
-            Operand::Template(_) | Operand::Arn(_) => {
-                let parts = templates(operand).iter();
-                let parts = parts.map(|it| example(it, context, filler));
-                let text = parts.collect::<Option<Vec<_>>>().map(|it| it.join(":"));
-                let ignores_case = self.operator.test == Test::StringEqualsIgnoreCase;
-                let cases = text.iter().filter(|_| ignores_case);
-                let cases =
-                    Vec::from_iter(cases.flat_map(|it| [it.to_uppercase(), it.to_lowercase()]));
-                text.into_iter().chain(cases).map(Value::Text).collect()
-            }
-            Operand::Number(number) => [-0.5, 0.0, 0.5]
-                .map(|step| Value::Text((number + step).to_string()))
-                .into(),
-            Operand::Time(time) => {
-                let ms = time.as_millis();
-                let around = [ms.saturating_sub(1_000), ms, ms.saturating_add(1_000)];
-                around
-                    .map(|it| Value::Time(Timestamp::from_millis(it)))
-                    .into()
-            }
-            Operand::Bool(_) => vec![Value::Bool(true), Value::Bool(false)],
-            Operand::Binary(bytes) => vec![Value::Text(BASE64.encode(bytes))],
-            Operand::Network(network) => {
-                let text = network.to_string();
-                let address = text.split('/').next().and_then(|it| it.parse().ok());
-                Vec::from_iter(address.map(Value::Ip))
-            }
-        })
-    }
-}
-
-fn templates(operand: &Operand) -> &[Template] {
-    match operand {
-        Operand::Template(one) | Operand::Arn(ArnPattern::Expanding(one)) => {
-            std::slice::from_ref(one)
-        }
-        Operand::Arn(ArnPattern::Fields(fields)) => &**fields,
-        _ => &[],
-    }
-}
-
-fn example(template: &Template, context: &Context, filler: &str) -> Option<String> {
-    let pieces = template.expand(context, &Steps::default())?;
-    let texts = pieces.iter().map(|piece| match piece {
-        Piece::Literal(text) => text,
-        Piece::One => "x",
-        Piece::Many => filler,
-    });
-    Some(texts.collect())
 }
 
 #[cfg(test)]
@@ -245,34 +150,6 @@ mod tests {
                 "{resource} {value}"
             );
             assert!(policy.covers_action(0, "kms:Sign") && !policy.covers_action(0, "kms:Decrypt"));
-        }
-    }
-
-    #[test]
-    fn some_tested_value_meets_each_condition_whatever_its_json_type_is() {
-        for (operator, value) in [
-            ("StringEquals", "42"),
-            ("StringEquals", "true"),
-            ("StringEquals", r#""a*""#),
-            ("StringLike", r#"["a*b?"]"#),
-            ("StringEqualsIgnoreCase", r#""Ab""#),
-            ("NumericLessThan", "7"),
-            ("DateGreaterThan", r#""2030-01-01T00:00:00Z""#),
-            ("Bool", "false"),
-            ("BinaryEquals", r#""YQ==""#),
-            ("IpAddress", r#""10.0.0.0/8""#),
-            ("ArnLike", r#""arn:aws:s3:::b/*""#),
-        ] {
-            let key = "kms:EncryptionContext:a";
-            let policy = policy("*", &format!(r#"{{"{operator}":{{"{key}":{value}}}}}"#));
-            let values = policy.tested_values(0, &Context::default(), "");
-            let meets = |(key, value): (&str, Value)| {
-                let mut context = Context::default();
-                context.add(key, value);
-                let condition = &policy.statements[0].conditions[0];
-                condition.holds(&context, Effect::Allow, &Steps::default())
-            };
-            assert!(values.into_iter().any(meets), "{operator} {value}");
         }
     }
 }
