@@ -2,7 +2,7 @@
 //! prints.
 
 mod calls;
-mod lose;
+pub(crate) mod lose;
 mod policy;
 mod read;
 mod sample;

@@ -19,5 +19,5 @@ mod report;
 mod twin_file;
 mod up;
 
-pub use commands::{EXAMPLES, TwinCommand, run};
+pub use commands::{EXAMPLES, TwinCommand, lose::percentage, run};
 pub use error::Error;

@@ -14,6 +14,7 @@ use kms_failover::{
     judge::{
         Judge,
         cause::Cause,
+        draft::FailedCall,
         loss::Loss,
         verdict::{Doubt, Obstacle, Outcome, Verdict},
     },
@@ -139,9 +140,10 @@ impl<'a> Report<'a> {
             allowed_unchecked,
             ..Self::empty(twin, loss)
         };
-        let mut plan = Plan::new(&twin.account, loss);
+        let judge = Judge::new(&twin.account, &twin.traffic, loss)?;
+        let mut plan = Plan::new(&judge);
         let progress = Progress::start();
-        for verdict in Judge::new(&twin.account, &twin.traffic, loss)?.verdicts() {
+        for verdict in judge.verdicts() {
             report.add(verdict, &mut plan);
             progress.show(format_args!("{} distinct calls judged", report.calls.len()));
         }
@@ -225,12 +227,22 @@ impl<'a> Report<'a> {
         match verdict.outcome {
             Outcome::Survives | Outcome::FailedAlready | Outcome::OnlyDescribes => {}
             Outcome::NotJudged(doubt) => judged.reason = Some(doubt.to_string()),
-            Outcome::Stops { error, obstacles } => {
+            Outcome::Stops {
+                error,
+                obstacles,
+                moved,
+            } => {
                 judged.error = Some(error);
-                for obstacle in obstacles {
-                    self.add_obstacle(&mut judged, &obstacle);
-                    plan.add(obstacle);
-                }
+                obstacles
+                    .iter()
+                    .for_each(|it| self.add_obstacle(&mut judged, it));
+                plan.add(
+                    Some(FailedCall {
+                        recorded: call,
+                        moved: moved.as_deref(),
+                    }),
+                    obstacles,
+                );
             }
         }
         if let Some(reason) = judged.reason.clone() {

@@ -1,6 +1,5 @@
 //! `meridian status --if-lost`, and the same forecast after commands that change it.
 
-mod access;
 mod callers;
 mod text;
 
@@ -9,6 +8,7 @@ use futures::future::join_all;
 use kms_admin::{
     AdminClient, AdminError, OperatorError, access::Access, admin_messages::FailoverFactsRequest,
 };
+use kms_client::AwsEnvironment;
 use kms_failover::risk::{
     facts::{DeploymentFacts, KEYS_PER_PAGE, RegionFacts},
     forecast::{Forecast, if_lost},
@@ -24,9 +24,10 @@ use kms_procedures::serving;
 use kms_types::Region;
 use meridian_drift::RegionEndpoints;
 use serde_json::json;
+use shell_words::quote;
 use std::{collections::BTreeMap, time::Duration};
 
-use super::target::Target;
+use super::{key_target::api_bundle, target::Target};
 use crate::failure::Failure;
 
 /// The command has done its work by then, and a runbook waits for it.
@@ -39,17 +40,26 @@ pub(crate) struct ForecastArgs {
     /// Predict what fails if this Region is lost, or each Region in turn. Changes nothing.
     #[arg(long, value_name = "REGION", conflicts_with = "region")]
     pub(super) if_lost: Option<Option<Region>>,
-    /// The KMS endpoint of one Region, or of all, for comparing aliases and permissions; may be
-    /// repeated [default: the leaders' API addresses].
+    /// The KMS endpoint of one Region, or of all, for a printed `meridian key diff`; may be repeated
+    /// [default: the leaders' API addresses].
     #[arg(long, value_name = "[REGION=]URL", requires = "if_lost")]
     #[arg(value_parser = kms_client::read_endpoint)]
     endpoint: Vec<(Option<String>, String)>,
-    /// Compare aliases and permissions with this profile of the AWS configuration.
+    /// The profile of the AWS configuration for a printed `meridian key diff`.
     #[arg(long, value_name = "NAME", requires = "if_lost")]
     profile: Option<String>,
     /// Replay the requests that the audit log has from this period, such as 12h or 30d.
     #[arg(long, value_name = "SPAN", default_value = "1d", requires = "if_lost")]
     since: Span,
+    /// Pass even if up to this percentage of a Region's requests cannot be judged.
+    #[arg(
+        long,
+        value_name = "PERCENT",
+        default_value = "0",
+        requires = "if_lost"
+    )]
+    #[arg(value_parser = meridian_twin::percentage)]
+    allow_unjudged: f64,
     /// Pass although these could not be checked, and so may fail.
     #[arg(long, value_name = "CHECK,...", value_delimiter = ',')]
     #[arg(ignore_case = true, requires = "if_lost")]
@@ -58,7 +68,7 @@ pub(crate) struct ForecastArgs {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum OptionalCheck {
-    /// The aliases and permissions of replicas for which you have no credentials.
+    /// Replicas whose permissions could not be compared.
     Access,
     /// Requests that could not be read or judged.
     Callers,
@@ -85,11 +95,15 @@ pub(super) async fn run(
             text::list(voters)
         )));
     }
-    let compared = access::compare(args, target, access, &facts, &mut forecasts).await;
-    let (period, lacks_callers) =
-        callers::replay(target, args.since, &facts, nodes, &mut forecasts).await;
+    let diff = |lost: &Region| diff_command(args, access, &facts, lost);
+    let replayed = callers::replay(target, args, &facts, nodes, &mut forecasts, diff).await;
+    let callers::Replayed {
+        period,
+        lacks_callers,
+        not_compared,
+    } = replayed;
     let mut callers = forecasts.values().flat_map(|forecast| &forecast.callers);
-    let unchecked = Vec::from_iter(unchecked(&facts).chain(compared.failed.clone()));
+    let unchecked = Vec::from_iter(unchecked(&facts));
     let failing = text::list(forecasts.iter().filter(|it| it.1.fails()).map(|it| it.0));
     let needs = |check| !args.allow_unchecked.contains(&check);
     let checks = Checks::default()
@@ -99,8 +113,8 @@ pub(super) async fn run(
         )
         .skip_if(!unchecked.is_empty(), "not everything could be checked")
         .skip_if(
-            !compared.skipped.is_empty() && needs(OptionalCheck::Access),
-            "aliases and permissions were not checked (pass --profile, or --allow-unchecked access)",
+            not_compared.is_some() && needs(OptionalCheck::Access),
+            "not all replicas were compared (--allow-unchecked access accepts that)",
         )
         .skip_if(
             lacks_callers && needs(OptionalCheck::Callers),
@@ -111,10 +125,11 @@ pub(super) async fn run(
         Verdict::Inconclusive => "unknown",
         Verdict::Passed => "survives",
     };
+    let unchecked = Vec::from_iter(unchecked.into_iter().chain(not_compared.clone()));
     let answer = json!({
         "verdict": verdict,
         "if_lost": forecasts,
-        "access_checked": compared.failed.is_empty() && compared.skipped.is_empty(),
+        "access_checked": not_compared.is_none(),
         "callers_checked": callers.all(|check| check.checked),
         "callers_period": period,
         "unchecked": unchecked,
@@ -133,13 +148,42 @@ pub(super) async fn run(
         for what in &unchecked {
             say!("Could not check {}.", escape_text(what));
         }
-        for whose in &compared.skipped {
-            say!(
-                "The aliases and permissions of {whose} were not checked: pass a --profile for that."
-            );
-        }
     });
     Ok(checks.conclude()?)
+}
+
+/// Returns the command that shows how the replicas of a key differ from the one in `lost`.
+fn diff_command(
+    args: &ForecastArgs,
+    access: &Access,
+    facts: &DeploymentFacts,
+    lost: &Region,
+) -> String {
+    let folder = access.folder().filter(|_| args.endpoint.is_empty());
+    let bundle = folder.and_then(|it| api_bundle(it, &AwsEnvironment::of_process()));
+    let mut words = Vec::from_iter(bundle.map(|it| format!("AWS_CA_BUNDLE={}", quote(&it))));
+    words.push(format!("meridian key diff KEY --from {lost}"));
+    for (region, own) in facts
+        .regions
+        .iter()
+        .filter(|it| facts.directory.is_data(it.0))
+    {
+        let is_for = |name: &Option<String>| {
+            name.iter()
+                .all(|it| it.eq_ignore_ascii_case(region.as_str()))
+        };
+        let named = args.endpoint.iter().filter(|it| is_for(&it.0));
+        let url = named
+            .max_by_key(|it| it.0.is_some())
+            .map_or(&own.api_url, |it| &it.1);
+        words.extend((!url.is_empty()).then(|| format!("--endpoint {region}={}", quote(url))));
+    }
+    words.extend(
+        args.profile
+            .iter()
+            .map(|it| format!("--profile {}", quote(it))),
+    );
+    words.join(" ") + " # then decide which Region is right"
 }
 
 /// The change that an outlook follows. A Region that it names is not contacted.

@@ -2,7 +2,7 @@
 //!
 //! A request counts if it would still succeed in that Region, but in no survivor.
 
-use kms_types::{AccountId, GrantOperation, KeyId, Region};
+use kms_types::{AccountId, GrantOperation, KeyArn, KeyId, Region};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +13,11 @@ use crate::{
     grouping::{Request, RequestGroups},
     judge::{
         Judge,
+        draft::FailedCall,
         loss::Loss,
         verdict::{Doubt, Obstacle, Outcome},
     },
-    mend::{Plan, Step},
+    mend::{Change, Plan, Step},
     traffic::{Call, Traffic, increase},
 };
 
@@ -26,6 +27,8 @@ pub struct CallerForecast {
     pub counts: RequestCounts,
     /// In an order in which they can be applied.
     pub fixes: Vec<CallerFix>,
+    /// The steps of each [`WantedChange`], in their order.
+    pub wanted: Vec<Vec<Step>>,
     /// The number of requests by reason, and then by caller. An unknown caller is empty.
     pub not_judged: BTreeMap<String, BTreeMap<String, u64>>,
     /// The token issuers that some survivor lacks.
@@ -40,6 +43,13 @@ pub struct RequestCounts {
     pub not_judged: u64,
     /// They fail today already, so the loss changes nothing.
     pub no_longer_allowed: u64,
+}
+
+impl RequestCounts {
+    pub fn unjudged_percent(&self) -> f64 {
+        let all = [self.survive, self.fail, self.not_judged].map(|it| it as f64);
+        100.0 * self.not_judged as f64 / all.iter().sum::<f64>().max(1.0)
+    }
 }
 
 /// One step, and the requests that fail for lack of it.
@@ -124,15 +134,33 @@ struct Pending {
     best: Option<(Region, Vec<Outcome>)>,
 }
 
-/// The calls that fail, with their counts and obstacles.
-type Failing = Vec<(Call, u64, Vec<Obstacle>)>;
+/// What a replica lacks, whether or not anybody has called.
+#[derive(Debug, Clone)]
+pub struct WantedChange {
+    pub key: KeyArn,
+    pub cause: Cause,
+    pub change: Change,
+}
 
-/// Replays `requests` of `lost`.
+/// One entry of a plan.
+enum Repair {
+    /// With its number among the wanted changes.
+    Wanted(usize, Obstacle),
+    Call {
+        recorded: Box<Call>,
+        moved: Option<Box<Call>>,
+        count: u64,
+        obstacles: Vec<Obstacle>,
+    },
+}
+
+/// Replays `requests` of `lost`, and plans their fixes together with the `wanted` ones.
 pub fn forecast(
     deployment: &Deployment,
     lost: &Region,
     requests: &RequestGroups,
     sessions: &Sessions,
+    wanted: &[WantedChange],
 ) -> CallerForecast {
     let mut forecast = CallerForecast {
         issuers: issuer_gaps(deployment, lost, requests),
@@ -175,7 +203,7 @@ pub fn forecast(
         let loss = Loss::with_correct_clients(lost, survivor);
         replay(deployment, &loss, sessions, &mut pending);
     }
-    let mut failing: BTreeMap<(AccountId, Region), Failing> = BTreeMap::new();
+    let mut repairs: BTreeMap<(AccountId, Region), Vec<Repair>> = BTreeMap::new();
     for Pending { calls, count, best } in pending {
         let caller = calls.first().map_or("", |call| &call.principal).to_owned();
         let Some((survivor, outcomes)) = best else {
@@ -190,34 +218,102 @@ pub fn forecast(
             Outcome::Stops { .. } => {
                 increase(&mut forecast.counts.fail, count);
                 for (call, outcome) in calls.into_iter().zip(outcomes) {
-                    if let Outcome::Stops { obstacles, .. } = outcome {
+                    if let Outcome::Stops {
+                        obstacles, moved, ..
+                    } = outcome
+                    {
                         let place = (call.key.account, survivor.clone());
-                        failing
-                            .entry(place)
-                            .or_default()
-                            .push((call, count, obstacles));
+                        let recorded = Box::new(call);
+                        let repair = Repair::Call {
+                            recorded,
+                            moved,
+                            count,
+                            obstacles,
+                        };
+                        repairs.entry(place).or_default().push(repair);
                     }
                 }
             }
         }
     }
-    // The keys of several accounts, or several survivors, may need edits of one IAM policy.
-    let mut edited = BTreeMap::new();
-    for ((id, survivor), calls) in failing {
-        let account =
-            deployment.account(id, [lost, &survivor], calls.iter().map(|(call, ..)| call));
-        let loss = Loss::with_correct_clients(lost, &survivor);
-        let mut plan = Plan::new(&account, &loss);
-        plan.edited = edited;
-        forecast
-            .fixes
-            .extend(fixes(&mut plan, id, &survivor, calls));
-        edited = plan.into_edited();
+    for (number, WantedChange { key, cause, change }) in wanted.iter().enumerate() {
+        let obstacle = Obstacle::new(*cause, format!("{key} differs"), change.clone().into());
+        let place = (key.account, key.region.clone());
+        repairs
+            .entry(place)
+            .or_default()
+            .push(Repair::Wanted(number, obstacle));
     }
+    forecast.wanted.resize(wanted.len(), Vec::new());
+    forecast.plan(deployment, lost, repairs);
     forecast
 }
 
 impl CallerForecast {
+    /// Plans all fixes together, so that the edits of one policy do not overwrite each other.
+    fn plan(
+        &mut self,
+        deployment: &Deployment,
+        lost: &Region,
+        repairs: BTreeMap<(AccountId, Region), Vec<Repair>>,
+    ) {
+        let no_calls = Traffic::default();
+        let losses = Vec::from_iter(repairs.keys().map(|(id, survivor)| {
+            (
+                deployment.account_with_everybody(*id, [lost, survivor]),
+                Loss::with_correct_clients(lost, survivor),
+            )
+        }));
+        let judges = Vec::from_iter(
+            losses
+                .iter()
+                .map(|(account, loss)| Judge::new(account, &no_calls, loss).ok()),
+        );
+        let mut plans = Vec::new();
+        let mut sources = Vec::new();
+        for (judge, ((id, survivor), repairs)) in judges.iter().zip(repairs) {
+            let Some(judge) = judge else { continue };
+            let mut plan = Plan::new(judge);
+            let own = repairs.into_iter().enumerate();
+            let own = own.flat_map(|(number, it)| it.add_to(&mut plan, number, &survivor));
+            sources.push((id, Vec::from_iter(own)));
+            plans.push(plan);
+        }
+        Plan::share_policies(&mut plans);
+        for (plan, (id, sources)) in plans.iter().zip(sources) {
+            for step in plan.steps() {
+                let account = step.other_account.clone().unwrap_or(id.to_string());
+                // One step may remove two obstacles of the same call.
+                let mut of_step = BTreeMap::new();
+                for source in step
+                    .obstacles
+                    .iter()
+                    .rev()
+                    .filter_map(|at| sources.get(*at))
+                {
+                    match source {
+                        ObstacleSource::Call(number, failure) => {
+                            drop(of_step.insert(*number, failure.clone()))
+                        }
+                        ObstacleSource::Wanted(number) => {
+                            let steps = self.wanted.get_mut(*number);
+                            steps.into_iter().for_each(|it| it.push(step.clone()));
+                        }
+                    }
+                }
+                if !of_step.is_empty() {
+                    let failures = merged(of_step.into_values());
+                    self.fixes.push(CallerFix {
+                        account,
+                        step,
+                        failures,
+                    });
+                }
+            }
+        }
+        self.fixes.sort_by_key(|fix| fix.step.stage);
+    }
+
     fn skip(&mut self, reason: &str, caller: &str, count: u64) {
         increase(&mut self.counts.not_judged, count);
         let callers = self.not_judged.entry(reason.to_owned()).or_default();
@@ -369,6 +465,7 @@ fn outcome<'a>(
             Outcome::Stops {
                 error: "UnrecognizedClientException",
                 obstacles: vec![Obstacle::unfixed(Cause::Unavailable, fact)],
+                moved: None,
             }
         }
         Outcome::Survives
@@ -417,63 +514,66 @@ fn distance(outcome: &Outcome) -> (u8, usize) {
     }
 }
 
-/// Plans all fixes together, so that the edits of one policy do not overwrite each other.
-fn fixes(
-    plan: &mut Plan<'_>,
-    account: AccountId,
-    survivor: &Region,
-    calls: Failing,
-) -> Vec<CallerFix> {
-    let mut failures = Vec::new();
-    for (number, (call, count, obstacles)) in calls.into_iter().enumerate() {
-        for obstacle in obstacles {
-            let detail = match &obstacle.summary {
-                Some(summary) => format!("{summary} ({})", obstacle.fact),
-                None => obstacle.fact.clone(),
-            };
-            let failure = CallerFailure {
-                caller: call.principal.clone(),
-                operation: call.operation,
-                key: call.key.key,
-                requests: count,
-                region: survivor.clone(),
-                cause: obstacle.cause,
-                detail,
-            };
-            failures.push((number, failure));
-            plan.add(obstacle);
+/// What an obstacle in a plan stands for.
+enum ObstacleSource {
+    Wanted(usize),
+    /// With the number of the call.
+    Call(usize, CallerFailure),
+}
+
+impl Repair {
+    fn add_to(self, plan: &mut Plan<'_>, number: usize, survivor: &Region) -> Vec<ObstacleSource> {
+        match self {
+            Self::Wanted(number, obstacle) => {
+                plan.add(None, vec![obstacle]);
+                vec![ObstacleSource::Wanted(number)]
+            }
+            Self::Call {
+                recorded,
+                moved,
+                count,
+                obstacles,
+            } => {
+                let failure = |obstacle: &Obstacle| CallerFailure {
+                    caller: recorded.principal.clone(),
+                    operation: recorded.operation,
+                    key: recorded.key.key,
+                    requests: count,
+                    region: survivor.clone(),
+                    cause: obstacle.cause,
+                    detail: match &obstacle.summary {
+                        Some(summary) => format!("{summary} ({})", obstacle.fact),
+                        None => obstacle.fact.clone(),
+                    },
+                };
+                let sources = obstacles
+                    .iter()
+                    .map(|it| ObstacleSource::Call(number, failure(it)));
+                let sources = sources.collect();
+                let call = FailedCall {
+                    recorded: &recorded,
+                    moved: moved.as_deref(),
+                };
+                plan.add(Some(call), obstacles);
+                sources
+            }
         }
     }
-    // The policy of a new replica is a step without commands: the replica's step sets it.
-    let steps = plan
-        .steps()
-        .into_iter()
-        .filter(|step| !step.commands.is_empty() || step.by_hand.is_some());
-    let fixes = steps.map(|step| {
-        // One step may remove two obstacles of the same call.
-        let of_step = BTreeMap::from_iter(
-            step.obstacles
-                .iter()
-                .rev()
-                .filter_map(|at| failures.get(*at).cloned()),
-        );
-        let mut merged: BTreeMap<_, CallerFailure> = BTreeMap::new();
-        for failure in of_step.into_values() {
-            let requests = failure.requests;
-            merged
-                .entry((failure.caller.clone(), failure.operation, failure.key))
-                .and_modify(|known| increase(&mut known.requests, requests))
-                .or_insert(failure);
-        }
-        let mut failures = Vec::from_iter(merged.into_values());
-        failures.sort_by_key(|failure| std::cmp::Reverse(failure.requests));
-        CallerFix {
-            account: step.other_account.clone().unwrap_or(account.to_string()),
-            step,
-            failures,
-        }
-    });
-    fixes.collect()
+}
+
+/// Returns one failure for each caller, operation and key, the most frequent first.
+fn merged(all: impl Iterator<Item = CallerFailure>) -> Vec<CallerFailure> {
+    let mut merged: BTreeMap<_, CallerFailure> = BTreeMap::new();
+    for failure in all {
+        let requests = failure.requests;
+        merged
+            .entry((failure.caller.clone(), failure.operation, failure.key))
+            .and_modify(|known| increase(&mut known.requests, requests))
+            .or_insert(failure);
+    }
+    let mut failures = Vec::from_iter(merged.into_values());
+    failures.sort_by_key(|failure| std::cmp::Reverse(failure.requests));
+    failures
 }
 
 /// A session is valid in every Region, so one survivor with the issuer is enough.

@@ -114,6 +114,25 @@ impl Deployment {
         regions: [&Region; 2],
         calls: impl Iterator<Item = &'a Call>,
     ) -> Account {
+        self.account_with(id, regions, calls.map(|call| call.principal.as_str()))
+    }
+
+    /// Returns an account with every identity that a change of its keys may affect.
+    pub(crate) fn account_with_everybody(&self, id: AccountId, regions: [&Region; 2]) -> Account {
+        let root = format!("arn:aws:iam::{id}:root");
+        let identities = self
+            .newest_identities()
+            .into_iter()
+            .flat_map(|it| it.identities.keys());
+        self.account_with(id, regions, identities.chain([&root]).map(String::as_str))
+    }
+
+    fn account_with<'a>(
+        &self,
+        id: AccountId,
+        regions: [&Region; 2],
+        callers: impl Iterator<Item = &'a str>,
+    ) -> Account {
         let mut account = Account::empty(id);
         for region in regions {
             let model = self.0.get(region);
@@ -127,7 +146,7 @@ impl Deployment {
         let Some(iam) = self.newest_identities() else {
             return account;
         };
-        let owners = BTreeSet::from_iter(calls.map(|call| IamName::of(&call.principal).account));
+        let owners = BTreeSet::from_iter(callers.map(|arn| IamName::of(arn).account));
         for owner in owners.into_iter().chain(["aws"]) {
             let prefix = format!("arn:aws:iam::{owner}:");
             account

@@ -1,5 +1,6 @@
 //! Policies in AWS's JSON: their statements and conditions, and what of them concerns a service.
 
+use kms_policy::{ConditionTest, Context, PartialRequest, Policy, PolicyKind};
 use serde_json::{Value, json};
 use wildmatch::WildMatch;
 
@@ -29,37 +30,79 @@ pub struct Condition<'a> {
     pub values: &'a Value,
 }
 
-impl Condition<'_> {
-    /// Returns its key, and the policy variables in its values, in lower case.
-    pub fn inputs(&self) -> impl Iterator<Item = String> {
-        let parts = self
-            .values
-            .texts()
-            .flat_map(|text| text.split("${").skip(1));
-        let names = parts.filter_map(|part| part.split(['}', ',']).next());
-        let variables = names.filter(|name| name.contains(':')).map(|name| {
-            match name.trim().to_lowercase() {
-                // It has the name of a role's session, which a recorded call does not keep.
-                name if name == "aws:userid" => "${aws:userid}".to_owned(),
-                name => name,
-            }
-        });
-        variables.chain([self.key.clone()])
+/// Returns the key of a condition, and those of the policy variables in its values.
+pub(crate) fn inputs(test: ConditionTest<'_>) -> impl Iterator<Item = &str> {
+    let variables = test.variables().map(|name| match name {
+        // It has the name of a role's session, which a recorded call does not keep.
+        "aws:userid" => "${aws:userid}",
+        name => name,
+    });
+    variables.chain([test.key()])
+}
+
+/// Returns a policy of one statement about everything, which has this Condition block.
+pub(crate) fn policy_with_conditions(version: &str, block: &Value) -> Option<Policy> {
+    let statement = json!({ "Effect": "Deny", "Action": "*", "Resource": "*", "Condition": block });
+    let mut document = json!({ "Statement": statement });
+    if !version.is_empty() {
+        document.set("Version", version);
     }
+    Policy::parse(PolicyKind::Identity, &document.to_string()).ok()
+}
+
+/// Returns whether one line of a Condition block holds in a Region, or `None` if it is about
+/// something else, or depends on more.
+pub(crate) fn holds_in(region: &str, operator: &str, key: &str, values: &Value) -> Option<bool> {
+    const KEY: &str = "aws:requestedregion";
+    if !key.eq_ignore_ascii_case(KEY) {
+        return None;
+    }
+    let policy = policy_with_conditions("2012-10-17", &json!({ operator: { key: values } }))?;
+    let mut context = Context::default();
+    context.add(KEY, region);
+    let found = policy.may_match(&PartialRequest {
+        caller: None,
+        resource: "",
+        context: &context,
+        is_known: &|it| it == KEY,
+    });
+    found
+        .first()
+        .map_or(Some(false), |it| it.open.is_empty().then_some(true))
 }
 
 pub fn conditions(statement: &Value) -> impl Iterator<Item = Condition<'_>> {
-    statement
-        .at("Condition")
-        .members()
-        .flat_map(|(operator, lines)| {
-            lines.members().map(move |(name, values)| Condition {
-                operator,
-                name,
-                key: name.to_lowercase(),
-                values,
-            })
+    lines(statement.at("Condition"))
+}
+
+/// Returns the lines of a Condition block.
+pub fn lines(block: &Value) -> impl Iterator<Item = Condition<'_>> {
+    block.members().flat_map(|(operator, lines)| {
+        lines.members().map(move |(name, values)| Condition {
+            operator,
+            name,
+            key: name.to_lowercase(),
+            values,
         })
+    })
+}
+
+/// Adds or replaces one line of a Condition block.
+pub fn set_condition(block: &mut Value, operator: &str, key: &str, values: Value) {
+    let mut lines = block.get(operator).cloned().unwrap_or(json!({}));
+    lines.set(key, values);
+    if block.is_null() {
+        *block = json!({});
+    }
+    block.set(operator, lines);
+}
+
+/// Replaces a statement's Condition block, and leaves no empty one.
+pub fn set_conditions(statement: &mut Value, block: Value) {
+    match block.members().count() {
+        0 => statement.unset("Condition"),
+        _ => statement.set("Condition", block),
+    }
 }
 
 /// The principals of one type, such as `AWS`, that a statement names.

@@ -1,17 +1,22 @@
 //! Replays each recorded call of one Region, first as it was and then in the Region that takes
 //! over.
 
+mod access;
 pub mod cause;
 mod conditions;
-mod denies;
+mod copied_policy;
 mod diagnosis;
+pub mod draft;
 mod failover;
 mod grants;
+mod key_callers;
 mod key_choice;
 pub mod loss;
 pub mod policies;
 mod principal;
 mod replay;
+mod rules;
+mod search;
 mod survivor;
 pub mod verdict;
 
@@ -24,11 +29,10 @@ use std::{
 
 use crate::{
     account::{Account, IamName, Regional},
-    document,
-    json::Lenient,
     service_name,
     traffic::{Call, Traffic},
 };
+pub use access::ACTIONS;
 use failover::Failover;
 use loss::Loss;
 use policies::{Compiled, Policies};
@@ -43,9 +47,9 @@ pub enum UnreadRegion {
 }
 
 pub struct Judge<'a> {
-    account: &'a Account,
+    pub(crate) account: &'a Account,
     traffic: &'a Traffic,
-    loss: &'a Loss,
+    pub(crate) loss: &'a Loss,
     lost: &'a Regional,
     successor: &'a Regional,
     policies: Policies<'a>,
@@ -54,8 +58,6 @@ pub struct Judge<'a> {
     users: HashSet<(&'a str, KeyId)>,
     /// Who was seen to name a key by its ARN in the Region that takes over.
     region_aware: HashSet<(&'a str, KeyId)>,
-    /// Whether a Deny of any policy in the account holds only in the lost Region.
-    has_pinned_deny: bool,
 }
 
 impl<'a> Judge<'a> {
@@ -95,10 +97,6 @@ impl<'a> Judge<'a> {
             policies: Policies::of(account),
             aliases: aliases_by_key(account),
             users: uses.clone().map(pair).collect(),
-            has_pinned_deny: account
-                .documents()
-                .flat_map(document::statements)
-                .any(|it| it.text("Effect") == "Deny" && denies::is_pinned(loss, it)),
             region_aware: uses.filter(is_aware).map(pair).collect(),
         })
     }
@@ -155,7 +153,7 @@ impl<'a> Judge<'a> {
         let replay = key.and_then(|key| Replay::new(self, call.clone(), Cow::Borrowed(key)).ok());
         replay.is_some_and(|replay| {
             let is_session = IamName::of(&call.principal).kind == "role";
-            let has_variables = |policy: &Rc<Compiled>| policy.document.to_string().contains("${");
+            let has_variables = |policy: &Rc<Compiled>| policy.named.policy.has_variables();
             let may_lack_value = call.is_by_service()
                 || is_session && replay.policies().any(has_variables)
                 || !replay.tested(conditions::may_be_missing).is_empty();

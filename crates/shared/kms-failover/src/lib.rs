@@ -20,6 +20,7 @@ pub mod json;
 pub mod judge;
 pub mod mend;
 pub mod record;
+pub mod replicas;
 pub mod risk;
 pub mod service_name;
 pub mod tested;

@@ -1,16 +1,17 @@
 //! What the policies and grants of an account can tell apart. Calls that differ in nothing else are
 //! one call to a twin, and what nothing tests need not be kept in the clear.
 
+use kms_policy::{ConditionTest, Context, TestedOperand};
 use kms_types::{Network, Region};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use wildmatch::WildMatch;
 
 use crate::{
     account::{Account, IamName, Identity, Key, grantee},
-    document::{self, Condition},
+    document,
     json::Lenient,
     traffic::Call,
 };
@@ -78,12 +79,17 @@ impl Tested {
             ..Self::default()
         };
         let variables = variable_values(identities);
-        let statements = documents.flat_map(document::statements);
-        for statement in statements.filter_map(|statement| document::narrowed(statement, &["kms"]))
-        {
-            document::principals(&statement, "AWS").for_each(|arn| tested.add_principal(arn));
-            document::conditions(&statement)
-                .for_each(|condition| tested.add_condition(condition, &variables));
+        for document in documents {
+            let statements = document::statements(document).iter();
+            for statement in statements.filter_map(|it| document::narrowed(it, &["kms"])) {
+                document::principals(&statement, "AWS").for_each(|arn| tested.add_principal(arn));
+                // No request is judged by a policy that the engine refuses.
+                let block = statement.get("Condition");
+                let version = document.text("Version");
+                let policy = block.and_then(|it| document::policy_with_conditions(version, it));
+                let tests = policy.iter().flat_map(|it| it.tests(0));
+                tests.for_each(|it| tested.add_condition(it, &variables));
+            }
         }
         keys.flat_map(|key| &key.grants)
             .for_each(|grant| tested.add_grant(grant));
@@ -95,59 +101,48 @@ impl Tested {
             .rsplit_once(['/', ':'])
             .filter(|_| arn.contains(":assumed-role/") || arn.contains(":aws:ec2-infrastructure:"))
         {
-            self.sessions.add(session);
+            self.sessions.add_pattern(session);
         }
     }
 
-    fn add_condition(&mut self, condition: Condition<'_>, variables: &Variables) {
-        if let Some(name) = condition.key.strip_prefix(CONTEXT_PREFIX)
-            && ["Numeric", "Date", "Bool", "IpAddress"]
-                .iter()
-                .any(|kind| condition.operator.contains(kind))
-        {
-            self.contexts.entry(name.to_owned()).or_default().is_typed = true;
-        }
+    fn add_condition(&mut self, test: ConditionTest<'_>, variables: &[Context]) {
         // One value of the context may be compared with another.
-        let inputs = Vec::from_iter(condition.inputs());
-        if inputs
-            .iter()
-            .rev()
-            .skip(1)
-            .any(|key| key.starts_with(CONTEXT_PREFIX))
-        {
-            for name in inputs
-                .iter()
-                .filter_map(|key| key.strip_prefix(CONTEXT_PREFIX))
-            {
+        if test.variables().any(|key| key.starts_with(CONTEXT_PREFIX)) {
+            for name in document::inputs(test).filter_map(|key| key.strip_prefix(CONTEXT_PREFIX)) {
                 self.contexts.entry(name.to_owned()).or_default().is_typed = true;
             }
         }
-        for value in condition.values.texts() {
-            match (
-                condition.key.strip_prefix(CONTEXT_PREFIX),
-                condition.key.as_str(),
-            ) {
-                (Some(name), _) => {
-                    let patterns = self.contexts.entry(name.to_owned()).or_default();
-                    expanded(value, variables)
-                        .iter()
-                        .for_each(|value| patterns.add(value));
+        // A value that matches by a variable without a known value is hashed, so that its call is
+        // not reproduced and not judged.
+        let none = Context::default();
+        let variables = variables
+            .iter()
+            .filter(|_| test.variables().next().is_some());
+        for operand in variables.chain([&none]).flat_map(|it| test.operands(it)) {
+            match (test.key().strip_prefix(CONTEXT_PREFIX), test.key(), operand) {
+                (Some(name), _, operand) => {
+                    self.contexts
+                        .entry(name.to_owned())
+                        .or_default()
+                        .add(operand);
                 }
-                (_, "aws:sourcearn") => self.source_arns.add(value),
-                (_, "aws:userid") => value
-                    .split(':')
-                    .skip(1)
-                    .filter(|name| *name != "*")
-                    .for_each(|name| self.sessions.add(name)),
-                _ => self.networks.extend(
-                    value
-                        .parse()
-                        .ok()
-                        .map(|network| (value.to_owned(), network)),
-                ),
+                (_, "aws:sourcearn", operand) => self.source_arns.add(operand),
+                (_, "aws:userid", TestedOperand::Text(id) | TestedOperand::Pattern(id)) => {
+                    let names = id.split(':').skip(1).filter(|name| *name != "*");
+                    names.for_each(|name| self.sessions.add_pattern(name));
+                }
+                (_, _, TestedOperand::Network(network)) => {
+                    self.networks.insert(network.to_string(), network);
+                }
+                (_, _, TestedOperand::Text(text)) => {
+                    self.networks
+                        .extend(text.parse().ok().map(|network| (text, network)));
+                }
+                (_, _, TestedOperand::Pattern(_) | TestedOperand::Typed) => {}
             }
         }
-        self.keys.insert(condition.key);
+        self.keys
+            .extend(test.variables().chain([test.key()]).map(str::to_owned));
     }
 
     fn add_grant(&mut self, grant: &Value) {
@@ -156,11 +151,16 @@ impl Tested {
         constraints
             .at("SourceArn")
             .texts()
-            .for_each(|arn| self.source_arns.add(arn));
+            .for_each(|arn| self.source_arns.add_pattern(arn));
         for (name, value) in constraints.members().flat_map(|(_, pairs)| pairs.pairs()) {
             let patterns = self.contexts.entry(name.to_lowercase()).or_default();
             patterns.literals.insert(value.to_lowercase());
         }
+    }
+
+    /// Returns `true` if some policy tests the condition key, which is in lower case.
+    pub(crate) fn tests(&self, key: &str) -> bool {
+        self.keys.contains(key)
     }
 
     /// Removes the session name and the condition values that nothing tests.
@@ -236,7 +236,15 @@ impl Tested {
 }
 
 impl Patterns {
-    fn add(&mut self, pattern: &str) {
+    fn add(&mut self, operand: TestedOperand) {
+        match operand {
+            TestedOperand::Text(text) => drop(self.literals.insert(text.to_lowercase())),
+            TestedOperand::Pattern(pattern) => self.add_pattern(&pattern),
+            TestedOperand::Network(_) | TestedOperand::Typed => self.is_typed = true,
+        }
+    }
+
+    fn add_pattern(&mut self, pattern: &str) {
         match pattern.split_once(['*', '?']) {
             None => drop(self.literals.insert(pattern.to_lowercase())),
             Some((start, _)) => drop(self.wildcards.insert(
@@ -257,41 +265,17 @@ impl Patterns {
     }
 }
 
-/// For each identity what policy variables stand for, by their names in lower case.
-type Variables = Vec<BTreeMap<String, String>>;
-
-fn variable_values(identities: &BTreeMap<String, Identity>) -> Variables {
-    let mut variables = Variables::new();
-    for (arn, identity) in identities {
-        let tags = identity.tags.iter().map(|(name, value)| {
-            (
-                format!("aws:principaltag/{}", name.to_lowercase()),
-                value.clone(),
-            )
-        });
-        let mut values: BTreeMap<_, _> = tags.collect();
-        values.insert("aws:username".into(), IamName::of(arn).name.into());
-        values.insert("aws:principalarn".into(), arn.clone());
-        values.insert(
-            "aws:principalaccount".into(),
-            IamName::of(arn).account.into(),
-        );
-        variables.push(values);
-    }
-    variables
-}
-
-/// What a pattern with `${...}` may come to. A value that matches by another variable is hashed, so
-/// that its call is not reproduced and not judged.
-fn expanded(pattern: &str, variables: &Variables) -> BTreeSet<String> {
-    let Some((start, rest)) = pattern.split_once("${") else {
-        return BTreeSet::from([pattern.to_owned()]);
-    };
-    let expand = |values: &BTreeMap<String, String>| {
-        rest.split("${").try_fold(start.to_owned(), |text, part| {
-            let (name, after) = part.split_once('}')?;
-            Some(text + values.get(&name.to_lowercase())?.as_str() + after)
-        })
-    };
-    variables.iter().filter_map(expand).collect()
+/// Returns for each identity what policy variables stand for.
+fn variable_values(identities: &BTreeMap<String, Identity>) -> Vec<Context> {
+    let values = identities.iter().map(|(arn, identity)| {
+        let mut values = Context::default();
+        for (name, value) in &identity.tags {
+            values.add(&format!("aws:PrincipalTag/{name}"), value.as_str());
+        }
+        values.add("aws:username", IamName::of(arn).name);
+        values.add("aws:PrincipalArn", arn.as_str());
+        values.add("aws:PrincipalAccount", IamName::of(arn).account);
+        values
+    });
+    values.collect()
 }

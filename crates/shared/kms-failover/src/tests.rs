@@ -1,14 +1,17 @@
 //! Replays the audit records of small deployments.
 
+use kms_types::{KeyId, Region};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 use crate::{
     Cause, RefusedRequest,
-    callers::{CallerForecast, RequestCounts, Sessions, forecast},
+    callers::{CallerForecast, RequestCounts, Sessions, WantedChange, forecast},
     deployment::Deployment,
     explain,
     grouping::{Grouper, Request, RequestGroups},
+    mend::{Change, Step},
+    risk::{callers::CallerCheck, forecast::Forecast},
 };
 
 const HOME: &str = "us-east-1";
@@ -109,7 +112,7 @@ fn grouped(deployment: &Deployment, records: &[Value], max_bytes: usize) -> Requ
 fn replay(deployment: &Deployment, records: &[Value]) -> CallerForecast {
     let groups = grouped(deployment, records, usize::MAX);
     let sessions = Sessions::started_by(groups.iter().map(|(request, _)| request));
-    forecast(deployment, &HOME.parse().unwrap(), &groups, &sessions)
+    forecast(deployment, &HOME.parse().unwrap(), &groups, &sessions, &[])
 }
 
 fn replay_one(deployment: &Deployment) -> CallerForecast {
@@ -206,7 +209,7 @@ fn behind_a_deny_every_cause_is_named_and_no_permission_is_added() {
 }
 
 #[test]
-fn a_wrong_alias_is_moved_instead_of_opening_the_key_that_it_names() {
+fn a_wrong_alias_is_named_and_neither_moved_nor_its_key_opened() {
     let stranger = "1234abcd-12ab-34cd-56ef-1234567890ab".parse().unwrap();
     let mut record = encryption(Value::Null);
     record["requestParameters"]["keyId"] = json!("alias/orders");
@@ -222,6 +225,7 @@ fn a_wrong_alias_is_moved_instead_of_opening_the_key_that_it_names() {
         }
         let found = replay(&deployment, std::slice::from_ref(&record));
         assert_eq!(causes(&found), BTreeSet::from_iter(expected));
+        assert_eq!(commands(&found), "");
     }
 }
 
@@ -261,6 +265,7 @@ fn requests_beyond_the_limit_are_counted_as_not_judged() {
         &HOME.parse().unwrap(),
         &groups,
         &Sessions::default(),
+        &[],
     );
     assert_eq!(counts(&found), [0, 0, 2, 0]);
 }
@@ -380,17 +385,157 @@ fn a_request_through_the_xks_proxy_is_named_by_its_tenant() {
 }
 
 #[test]
-fn a_new_replica_keeps_the_exceptions_of_a_deny_as_they_are() {
+fn a_key_whose_policy_denies_the_survivor_is_not_replicated() {
     let mut deny = denying_key()["policy"]["Statement"][1].clone();
     deny["Condition"] = json!({ "StringNotEquals": { "aws:RequestedRegion": HOME } });
-    let copies = [(HOME, key(&[deny])), (OTHER, Value::Null)];
+    let copies = [(HOME, key(&[deny.clone()])), (OTHER, Value::Null)];
     let found = replay_one(&deployment(&[allow("*")], &copies));
     assert_eq!(
         causes(&found),
         [Cause::NoReplica, Cause::RegionOrNetwork].into()
     );
-    assert!(commands(&found).contains(&format!(r#""aws:RequestedRegion":"{HOME}""#)));
-    assert!(found.fixes[0].step.may_undo_revocation);
+    assert_eq!(commands(&found), "");
+    let mut except_root = deny.clone();
+    except_root["Condition"]["ArnNotLike"] = json!({ "aws:PrincipalArn": "arn:aws:iam::*:root" });
+    let mut of_replication = deny.clone();
+    of_replication["Action"] = json!("kms:ReplicateKey");
+    of_replication["Condition"] = json!({ "StringEquals": { "kms:ReplicaRegion": OTHER } });
+    for deny in [deny, except_root, of_replication] {
+        let copies = [(HOME, key(&[deny])), (OTHER, Value::Null)];
+        let steps = planned(
+            &deployment(&[], &copies),
+            Change::Replica {
+                key: KEY.parse().unwrap(),
+            },
+        );
+        assert!(is_withheld(&steps, "legal duty"), "{steps:?}");
+    }
+}
+
+/// Returns the steps for a change of the replica that no recorded request needs.
+fn planned(deployment: &Deployment, change: Change) -> Vec<Step> {
+    let key = arn(OTHER).parse().unwrap();
+    let wanted = [WantedChange {
+        key,
+        cause: Cause::KeyState,
+        change,
+    }];
+    let lost = HOME.parse().unwrap();
+    forecast(
+        deployment,
+        &lost,
+        &Vec::new(),
+        &Sessions::default(),
+        &wanted,
+    )
+    .wanted
+    .concat()
+}
+
+fn enabling() -> Change {
+    Change::Enable {
+        key: KEY.parse().unwrap(),
+        state: "Disabled".into(),
+    }
+}
+
+fn is_withheld(steps: &[Step], reason: &str) -> bool {
+    matches!(steps, [step] if step.commands.is_empty() && step.by_hand.as_ref().unwrap().contains(reason))
+}
+
+#[test]
+fn an_evicted_replica_returns_only_after_it_has_the_denies() {
+    let copies = [
+        (HOME, denying_key()),
+        (OTHER, key_with("state", json!("Unavailable"))),
+    ];
+    let steps = planned(
+        &deployment(&[allow("*")], &copies),
+        Change::Replica {
+            key: KEY.parse().unwrap(),
+        },
+    );
+    let commands = Vec::from_iter(steps.iter().map(|it| it.commands.concat()));
+    assert!(commands[0].contains("put-key-policy") && commands[0].contains("Deny"));
+    assert!(commands[1].contains("Unavailable") && commands[1].contains("replicate-key"));
+}
+
+#[test]
+fn a_replica_that_could_not_be_read_is_not_enabled() {
+    let mut both = deployment(&[], &[(HOME, key(&[])), (OTHER, Value::Null)]);
+    let other = both.0.get_mut(&OTHER.parse::<Region>().unwrap()).unwrap();
+    other
+        .accounts
+        .values_mut()
+        .for_each(|it| it.unreadable_keys.extend(KEY.parse::<KeyId>()));
+    assert!(is_withheld(
+        &planned(&both, enabling()),
+        "could not be read"
+    ));
+}
+
+#[test]
+fn a_replica_is_not_enabled_for_an_account_that_only_a_condition_names() {
+    let mut for_account = for_principal(allow("*"), json!("*"));
+    for_account["Condition"] = json!({ "StringEquals": { "kms:CallerAccount": "222222222222" } });
+    let mut replica = key(&[for_account]);
+    replica["state"] = json!("Disabled");
+    let steps = planned(
+        &deployment(&[], &[(HOME, key(&[])), (OTHER, replica)]),
+        enabling(),
+    );
+    assert!(is_withheld(&steps, "222222222222"), "{steps:?}");
+}
+
+#[test]
+fn a_replica_is_not_enabled_for_sessions_that_match_only_its_tag() {
+    let mut by_team = allow("*");
+    by_team["Condition"] =
+        json!({ "StringEquals": { "aws:ResourceTag/team": "${aws:PrincipalTag/team}" } });
+    let mut copies = [(HOME, "us"), (OTHER, "eu")]
+        .map(|(region, team)| (region, key_with("tags", json!({ "team": team }))));
+    copies[1].1["state"] = json!("Disabled");
+    let steps = planned(&deployment(&[by_team], &copies), enabling());
+    assert!(
+        steps[0].commands[0].contains("Deny") && steps[0].commands[0].contains(ROLE),
+        "{steps:?}"
+    );
+}
+
+#[test]
+fn a_harmless_difference_does_not_hide_that_replicas_cannot_be_compared() {
+    let mut by_service = for_principal(allow("*"), json!("*"));
+    by_service["Condition"] =
+        json!({ "StringLike": { "kms:ViaService": "s3.us-*.amazonaws.com" } });
+    let mut copies = [HOME, OTHER].map(|region| (region, key(std::slice::from_ref(&by_service))));
+    copies[1].1["grants"] = json!([{ "GranteePrincipal": ROLE, "Operations": ["Decrypt"] }]);
+    let unknown =
+        Forecast::default().add_replica_gaps(&deployment(&[], &copies), &HOME.parse().unwrap(), "");
+    assert_eq!(unknown.len(), 1);
+}
+
+#[test]
+fn the_placeholder_for_a_key_is_never_part_of_a_name() {
+    let copies = [
+        (HOME, key_with("tags", json!({ "API_KEY": "a" }))),
+        (OTHER, key(&[])),
+    ];
+    let (both, lost) = (deployment(&[], &copies), HOME.parse().unwrap());
+    let mut found = Forecast::default();
+    found.add_replica_gaps(&both, &lost, "");
+    let replayed = forecast(
+        &both,
+        &lost,
+        &Vec::new(),
+        &Sessions::default(),
+        &found.wanted(),
+    );
+    found.add_callers(&lost, replayed, "", CallerCheck::default());
+    let words = shell_words::split(&found.findings[0].fix.replace("KEY", KEY)).unwrap();
+    assert!(
+        words.iter().any(|it| it.contains(r#""TagKey":"API_KEY""#)) && words.contains(&KEY.into()),
+        "{words:?}"
+    );
 }
 
 #[test]
@@ -472,7 +617,7 @@ fn a_token_fails_only_if_no_survivor_has_its_issuer() {
         }
         let groups = vec![(request.clone(), 7)];
         let lost = HOME.parse().unwrap();
-        let gaps = forecast(&deployment, &lost, &groups, &Sessions::default()).issuers;
+        let gaps = forecast(&deployment, &lost, &groups, &Sessions::default(), &[]).issuers;
         assert_eq!(gaps[0].missing_in.len(), 3 - configured.len());
         assert_eq!(gaps[0].failing.len(), failing);
     }
@@ -519,14 +664,11 @@ fn for_principal(mut statement: Value, principal: Value) -> Value {
     statement
 }
 
-/// Returns the statements of the only policy that the fixes put.
+/// Returns the statements of the first policy that the fixes put.
 fn fixed_statements(found: &CallerForecast) -> Vec<Value> {
-    let text = commands(found);
-    let document = &text[text.find('{').unwrap()..=text.rfind('}').unwrap()];
-    serde_json::from_str::<Value>(document).unwrap()["Statement"]
-        .as_array()
-        .unwrap()
-        .clone()
+    let words = shell_words::split(&found.fixes[0].step.commands[0]).unwrap();
+    let policy: Value = serde_json::from_str(words[0].strip_prefix("policy=").unwrap()).unwrap();
+    policy["Statement"].as_array().unwrap().clone()
 }
 
 #[test]
@@ -536,6 +678,7 @@ fn a_permission_fix_brings_along_the_denies_that_hold_only_in_the_lost_region() 
     let pinned = allow(&arn(HOME));
     for (of_role, at_home) in [
         (vec![pinned.clone(), deny_secret(&arn(HOME))], key(&[])),
+        (vec![pinned.clone(), deny_secret(&arn("us-*"))], key(&[])),
         (vec![pinned], key(std::slice::from_ref(&in_key))),
         (Vec::new(), key(&[to_role.clone(), in_key.clone()])),
     ] {
@@ -549,7 +692,10 @@ fn a_permission_fix_brings_along_the_denies_that_hold_only_in_the_lost_region() 
         let [deny] = denies.as_slice() else {
             panic!("{found:#?}")
         };
-        assert_eq!(deny["Resource"], arn(OTHER));
+        assert_eq!(
+            deny["Condition"]["ArnEquals"]["aws:PrincipalArn"],
+            json!([ROLE])
+        );
         assert_eq!(
             deny["Condition"]["StringEquals"],
             in_key["Condition"]["StringEquals"]
@@ -700,6 +846,61 @@ fn no_deny_is_added_that_may_stop_the_callers_present_requests_in_the_survivor()
         (OTHER, key(&[narrower])),
     ];
     let found = replay_one(&deployment(&[allow(&arn(THIRD))], &copies));
+    assert!(
+        fixed_statements(&found)
+            .iter()
+            .all(|it| it["Effect"] == "Allow")
+    );
+}
+
+#[test]
+fn a_region_in_the_context_of_a_callers_own_request_stays() {
+    let table = format!("arn:aws:dynamodb:{HOME}:{ACCOUNT}:table/a");
+    let mut pinned = allow(&arn(HOME));
+    pinned["Condition"] = json!({ "StringEquals": { "kms:EncryptionContext:table": table } });
+    let both = deployment(
+        std::slice::from_ref(&pinned),
+        &[(HOME, key(&[])), (OTHER, key(&[]))],
+    );
+    let mut record = encryption(json!({ "table": table }));
+    let [own] = &fixed_statements(&replay(&both, std::slice::from_ref(&record)))[..] else {
+        panic!()
+    };
+    assert_eq!(own["Condition"], pinned["Condition"]);
+
+    record["userIdentity"]["invokedBy"] = json!("dynamodb.amazonaws.com");
+    let of_service = fixed_statements(&replay(&both, &[record])).remove(0);
+    let expected = json!({
+        "Null": { "kms:ViaService": "false" },
+        "StringEquals": { "kms:EncryptionContext:table": table.replace(HOME, OTHER) },
+    });
+    assert_eq!(of_service["Condition"], expected);
+}
+
+#[test]
+fn a_number_or_a_boolean_in_a_condition_tells_requests_apart() {
+    for (value, other) in [(json!(42), "43"), (json!(true), "false")] {
+        let mut only = for_principal(allow("*"), json!({ "AWS": ROLE }));
+        only["Condition"] = json!({ "StringEquals": { "kms:EncryptionContext:tenant": value } });
+        let copies = [
+            (HOME, key(&[])),
+            (OTHER, key_with("policy", policy(&[only]))),
+        ];
+        let records = [&value.to_string(), other].map(|it| encryption(json!({ "tenant": it })));
+        assert_eq!(
+            counts(&replay(&deployment(&[allow("*")], &copies), &records)),
+            [1, 1, 0, 0]
+        );
+    }
+}
+
+#[test]
+fn the_value_of_a_tag_is_not_replaced() {
+    let mut by_team = allow("*");
+    by_team["Condition"] = json!({ "StringEquals": { "aws:ResourceTag/team": "us" } });
+    let copies = [(HOME, "us"), (OTHER, "eu")]
+        .map(|(region, team)| (region, key_with("tags", json!({ "team": team }))));
+    let found = replay_one(&deployment(&[by_team], &copies));
     assert_eq!(
         (counts(&found), commands(&found)),
         ([0, 1, 0, 0], String::new())

@@ -131,7 +131,7 @@ pub(crate) fn policy_gain(own: (&State, &Key), other: (&State, &Key)) -> Option<
         account: own.1.account,
         key: own.1.id,
     };
-    meridian_drift::access_beyond(&arn.to_string(), ours, theirs)
+    kms_failover::replicas::access::access_beyond(&arn.to_string(), ours, theirs)
 }
 
 impl<'a> Comparison<'a> {

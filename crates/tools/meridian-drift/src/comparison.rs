@@ -1,104 +1,33 @@
-//! Compares each Region of a key with a reference Region.
+//! Reads the Regions of a key, and compares them.
 
 use futures::future::join_all;
+use kms_failover::replicas::{
+    comparison::{KeyComparison, NoReference, RegionDependentStatements},
+    grant_copy::origin,
+    settings::SettingsByRegion,
+};
 use kms_os::{say, table::escape_text};
-use serde::Serialize;
-use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::{
     Error,
-    difference::{Difference, differences, is_undecidable, region_dependent_statements},
-    grant_copy::{OriginalGrants, origin},
-    settings::{MultiRegionKey, SettingsByRegion, SettingsReader},
+    settings::{MultiRegionKey, SettingsReader},
 };
 
-const UNDECIDABLE: &str =
-    "a pattern, variable or key type in the policy may match in only one of the Regions";
-
-/// How the Regions of a key differ from one of them.
-#[derive(Serialize)]
-pub struct KeyComparison {
-    pub(crate) key: String,
-    pub(crate) from: String,
-    /// The effective state in that Region.
-    pub(crate) state: String,
-    pub(crate) regions: BTreeMap<String, RegionVerdict>,
-    pub(crate) region_dependent: RegionDependentStatements,
-}
-
-/// For each Region, the policy statements that may decide differently there even after a sync.
-#[derive(Default, PartialEq, Serialize)]
-pub(crate) struct RegionDependentStatements(BTreeMap<String, Vec<Value>>);
-
-#[derive(Serialize)]
-#[serde(tag = "verdict", rename_all = "snake_case")]
-pub(crate) enum RegionVerdict {
-    Same,
-    Different {
-        differences: Vec<Difference>,
-    },
-    Unknown {
-        reason: String,
-    },
-    /// The Region was read and has the same settings, but they may decide differently there.
-    #[serde(rename = "unknown")]
-    Undecidable {
-        reason: String,
-    },
-}
-
-impl KeyComparison {
-    /// Compares the settings of the key with the id `key`.
-    pub fn new(key: &str, from: &str, settings: &SettingsByRegion) -> Result<Self, Error> {
-        let source = settings
-            .get(from)
-            .ok_or_else(|| Error::NotInRegion(from.to_owned()))?;
-        let source = source.as_ref().map_err(|reason| Error::Unreadable {
-            region: from.to_owned(),
-            reason: reason.clone(),
-        })?;
-        let originals = OriginalGrants::new(settings);
-        let mut regions = BTreeMap::new();
-        let mut statements = BTreeMap::new();
-        for (region, target) in settings.iter().filter(|(region, _)| *region != from) {
-            let verdict = match target {
-                Ok(target) => {
-                    statements.insert(region.clone(), region_dependent_statements(source, target));
-                    match differences(key, source, target, &originals) {
-                        differences if !differences.is_empty() => {
-                            RegionVerdict::Different { differences }
-                        }
-                        _ if is_undecidable(source, target) => RegionVerdict::Undecidable {
-                            reason: UNDECIDABLE.to_owned(),
-                        },
-                        _ => RegionVerdict::Same,
-                    }
-                }
-                Err(reason) => RegionVerdict::Unknown {
-                    reason: reason.clone(),
-                },
-            };
-            regions.insert(region.clone(), verdict);
+impl From<NoReference> for Error {
+    fn from(error: NoReference) -> Self {
+        match error {
+            NoReference::NotInRegion(region) => Self::NotInRegion(region),
+            NoReference::Unreadable { region, reason } => Self::Unreadable { region, reason },
         }
-        statements.retain(|_, statements| !statements.is_empty());
-        Ok(Self {
-            key: key.to_owned(),
-            from: from.to_owned(),
-            state: source.state.clone(),
-            regions,
-            region_dependent: RegionDependentStatements(statements),
-        })
     }
 }
 
-impl RegionDependentStatements {
-    pub(crate) fn print(&self) {
-        for (region, statements) in &self.0 {
-            for statement in statements {
-                let statement = escape_text(&statement.to_string());
-                say!("  {region}: depends on the Region: {statement}");
-            }
+pub(crate) fn print_region_dependent(by_region: &RegionDependentStatements) {
+    for (region, statements) in &by_region.0 {
+        for statement in statements {
+            let statement = escape_text(&statement.to_string());
+            say!("  {region}: depends on the Region: {statement}");
         }
     }
 }

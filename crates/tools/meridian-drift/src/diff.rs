@@ -7,10 +7,12 @@ use kms_os::{error::explain, say, table::escape_text};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
+use kms_failover::replicas::comparison::{KeyComparison, RegionVerdict};
+
 use crate::{
     Error,
     api::{ApiArgs, ApiTarget, KmsApi, parse_region},
-    comparison::{KeyComparison, RegionVerdict, compare, find_and_compare},
+    comparison::{compare, find_and_compare, print_region_dependent},
     settings::SettingsReader,
 };
 
@@ -158,7 +160,7 @@ impl DiffReport {
             for line in verdict_lines(regions, regions.len() >= max_detailed_regions) {
                 say!("  {line}");
             }
-            region_dependent.print();
+            print_region_dependent(region_dependent);
         }
         for (subject, reason) in &self.unchecked {
             say!("{subject}: could not check: {}", escape_text(reason));

@@ -5,7 +5,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-use crate::{
+use crate::comparison::print_region_dependent;
+use kms_failover::replicas::{
     access::{AccessEffect, AccessVerdict},
     comparison::{KeyComparison, RegionDependentStatements, RegionVerdict},
     difference::Difference,
@@ -155,7 +156,7 @@ impl SyncPlan {
         for (region, reason) in self.unchecked.iter().chain(&self.undecided) {
             say!("  {region}: could not check: {}", escape_text(reason));
         }
-        self.region_dependent.print();
+        print_region_dependent(&self.region_dependent);
         if self.changes.is_empty() {
             say!("  No changes to apply.");
         }
@@ -242,11 +243,6 @@ impl SyncPlan {
             _ => false,
         })
     }
-}
-
-/// Returns whether a sync without `--prune` removes the difference, which holds for any key.
-pub(crate) fn is_synced_by_default(difference: &Difference) -> bool {
-    request("", difference, false).is_ok()
 }
 
 /// Returns the operation and the input that remove a difference, or the reason for leaving it.

@@ -5,66 +5,16 @@ use kms_client::KeyDescription;
 pub(crate) use kms_client::RegionalKey;
 use kms_os::error::explain;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::json;
 use std::{cell::RefCell, collections::BTreeMap, iter, rc::Rc};
 
 use crate::{Error, api::KmsApi};
-
-/// The members of a grant that determine what it allows.
-const GRANT_TERMS: [&str; 6] = [
-    "GranteePrincipal",
-    "GranteeServicePrincipal",
-    "RetiringPrincipal",
-    "RetiringServicePrincipal",
-    "Operations",
-    "Constraints",
-];
+use kms_failover::replicas::settings::{AliasTargets, KeySettings, ReplicaName};
 
 pub(crate) struct MultiRegionKey {
     pub(crate) id: String,
     /// The primary key comes first.
     pub(crate) members: Vec<RegionalKey>,
-}
-
-/// The id of the key that each alias of a Region points to.
-type AliasTargets = Rc<BTreeMap<String, String>>;
-
-/// The settings in each Region of a key, or the reason why they were not read.
-pub type SettingsByRegion = BTreeMap<String, Result<KeySettings, String>>;
-
-/// The settings of a key in one Region.
-#[derive(Deserialize)]
-pub struct KeySettings {
-    pub(crate) key: RegionalKey,
-    pub(crate) state: String,
-    pub(crate) policy: Value,
-    pub(crate) tags: BTreeMap<String, String>,
-    pub(crate) grants: Vec<Grant>,
-    /// Includes the aliases of other keys, which may have taken a name.
-    pub(crate) aliases: AliasTargets,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct Grant {
-    pub(crate) grant_id: String,
-    #[serde(default)]
-    pub(crate) name: String,
-    #[serde(flatten)]
-    members: Map<String, Value>,
-}
-
-impl Grant {
-    /// Returns what the grant allows, as parameters of CreateGrant.
-    pub(crate) fn terms(&self) -> Value {
-        let mut terms = self.members.clone();
-        terms.retain(|name, _| GRANT_TERMS.contains(&name.as_str()));
-        if let Some(Value::Array(operations)) = terms.get_mut("Operations") {
-            operations.sort_by_cached_key(Value::to_string);
-            operations.dedup();
-        }
-        terms.into()
-    }
 }
 
 pub(crate) struct SettingsReader<'a> {
@@ -128,7 +78,10 @@ impl<'a> SettingsReader<'a> {
         )
         .map_err(|error| explain(&error))?;
         Ok(KeySettings {
-            key: key.clone(),
+            key: ReplicaName {
+                arn: arn.clone(),
+                region: region.clone(),
+            },
             state: described.effective_state().to_owned(),
             policy: serde_json::from_str(&policy.policy)
                 .map_err(|error| format!("the key policy is not valid JSON: {error}"))?,

@@ -65,7 +65,8 @@ pub struct LoseArgs {
     json: bool,
 }
 
-fn percentage(text: &str) -> Result<f64, String> {
+/// Parses the value of `--allow-unjudged`.
+pub fn percentage(text: &str) -> Result<f64, String> {
     match text.trim_end_matches('%').trim().parse() {
         Ok(percent @ 0.0..=100.0) => Ok(percent),
         _ => Err("expected a percentage from 0 to 100, such as 2.5%".into()),
@@ -128,7 +129,6 @@ impl LoseArgs {
         Ok(Loss {
             region: self.region.clone(),
             to,
-            extends_exceptions: true,
             services_keep_copies: true,
             copies: self.copy.iter().copied().collect(),
             region_aware: self

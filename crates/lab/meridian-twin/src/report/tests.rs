@@ -49,7 +49,6 @@ impl Fixture {
                 to: TO.parse().unwrap(),
                 copies: [].into(),
                 region_aware: Vec::new(),
-                extends_exceptions: true,
                 services_keep_copies: true,
             },
         }
@@ -277,6 +276,21 @@ fn a_service_keeps_its_regional_name_on_a_replica_that_is_yet_to_be_made() {
     f.account["regions"][TO] = json!({});
     f.stops("no-replica", "logs.eu-west-1.amazonaws.com");
     assert_eq!(f.report()["mends"].as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn a_key_in_use_gets_no_alias_with_which_a_policy_would_stop_its_callers() {
+    let mut f = Fixture::new();
+    f.call["via"] = json!("s3.amazonaws.com");
+    let single = "1234abcd-12ab-34cd-56ef-1234567890ab";
+    f.call["key"] = json!(ARN.replace(KEY, single));
+    let mut key = f.key(LOST).clone();
+    key["primary"] = Value::Null;
+    f.account["regions"][LOST] = json!({ "keys": { single: key }, "endpoints": {} });
+    f.stops("service-copy", "create-key");
+    let others = json!({ "ForAnyValue:StringNotEquals": { "kms:ResourceAliases": "alias/app" } });
+    f.role()["inline_policies"]["no"] = policy(json!({ "Effect": "Deny", "Condition": others }));
+    f.stops("service-copy", "No command is proposed");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Adds to a forecast the recent callers that would fail.
+//! Adds to a forecast what replicas lack, the recent callers that would fail, and the fixes.
 
 use futures::future::join_all;
 use kms_admin::{AdminClient, access_model};
@@ -7,13 +7,14 @@ use kms_failover::{
     callers::{self, Sessions},
     deployment::Deployment,
     grouping::Request,
+    tested::Tested,
 };
 use kms_os::span::Span;
 use kms_types::{Region, Timestamp};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Forecasts;
+use super::{ForecastArgs, Forecasts};
 use crate::operate::{
     audit::{RequestReader, Selection},
     patience::patiently,
@@ -35,102 +36,129 @@ pub(super) struct Period {
     until: Option<String>,
 }
 
-/// Replays the requests of each Region in `forecasts`. `nodes` has one of each Region that serves.
-/// Also returns whether a request may have been left out.
+/// What the replay has covered.
+pub(super) struct Replayed {
+    pub(super) period: Period,
+    /// Whether more requests may have been left out than the operator accepts.
+    pub(super) lacks_callers: bool,
+    /// The replicas that could not be compared.
+    pub(super) not_compared: Option<String>,
+}
+
+/// Completes each of `forecasts`. `nodes` has one of each Region that serves, and `diff_command`
+/// gives the fix for a difference that only a person can judge.
 pub(super) async fn replay(
     target: &Target,
-    length: Span,
+    args: &ForecastArgs,
     facts: &DeploymentFacts,
     nodes: BTreeMap<Region, AdminClient>,
     forecasts: &mut Forecasts,
-) -> (Period, bool) {
-    let mut period = Period {
-        words: match length.as_ms() {
-            DAY_MS => "the last day".into(),
-            _ => format!("the last {length}"),
+    diff_command: impl Fn(&Region) -> String,
+) -> Replayed {
+    let length = args.since;
+    let mut result = Replayed {
+        period: Period {
+            words: match length.as_ms() {
+                DAY_MS => "the last day".into(),
+                _ => format!("the last {length}"),
+            },
+            seconds: length.as_ms() / 1_000,
+            from: None,
+            until: None,
         },
-        seconds: length.as_ms() / 1_000,
-        from: None,
-        until: None,
+        lacks_callers: false,
+        not_compared: None,
     };
-    let mut forecasts = Vec::from_iter(
-        forecasts
-            .iter_mut()
-            .filter(|(lost, _)| facts.directory.is_data(lost)),
-    );
+    let forecasts = forecasts.iter_mut();
+    let forecasts = Vec::from_iter(forecasts.filter(|(lost, _)| facts.directory.is_data(lost)));
     if forecasts.is_empty() {
-        return (period, false);
+        return result;
     }
     let deployment = patiently(read_models(facts, nodes), "Reading keys and policies.").await;
     let tested = deployment
         .as_ref()
         .map(Deployment::tested)
         .unwrap_or_default();
-    let is_too_large = serde_json::to_vec(&tested).is_ok_and(|json| json.len() > MAX_TESTED_BYTES);
-    let opened = match deployment {
-        Ok(_) if is_too_large => Err(format!(
-            "the values in the conditions of policies and grants exceed {} MiB",
-            MAX_TESTED_BYTES >> 20
-        )),
-        Ok(deployment) => match RequestReader::open(target, length, &tested).await {
-            Ok(reader) => Ok((deployment, reader)),
-            Err(error) => Err(format!(
-                "the audit logs cannot be read: {}",
-                error.explain()
-            )),
-        },
-        Err(why) => Err(why),
+    let mut reader = match &deployment {
+        Ok(_) => open_logs(target, length, &tested).await,
+        Err(why) => Err(why.clone()),
     };
-    let not_checked = |why: String| {
-        Some(CallerCheck {
-            gaps: vec![why],
-            ..CallerCheck::default()
-        })
-    };
-    let (deployment, mut reader) = match opened {
-        Ok(opened) => opened,
-        Err(why) => {
-            forecasts
-                .iter_mut()
-                .for_each(|(_, forecast)| forecast.callers = not_checked(why.clone()));
-            return (period, true);
-        }
-    };
-    let (from_s, until_s) = reader.period_s();
-    period.from = Some(date(from_s));
-    period.until = Some(date(until_s));
     let mut starts = Vec::new();
     let mut session_gaps = BTreeSet::new();
-    for region in deployment.0.keys() {
-        let mut log = reader.read(region, Selection::Sessions).await;
-        session_gaps.append(&mut log.gaps);
-        starts.extend(log.groups.into_iter().map(|(request, _)| request));
+    if let (Ok(deployment), Ok(reader)) = (&deployment, &mut reader) {
+        let (from_s, until_s) = reader.period_s();
+        result.period.from = Some(date(from_s));
+        result.period.until = Some(date(until_s));
+        for region in deployment.0.keys() {
+            let mut log = reader.read(region, Selection::Sessions).await;
+            session_gaps.append(&mut log.gaps);
+            starts.extend(log.groups.into_iter().map(|(request, _)| request));
+        }
     }
     if starts.contains(&Request::BeyondLimit) {
         session_gaps.insert("there are too many kinds of session; shorten --since".into());
     }
     let sessions = Sessions::started_by(starts.iter());
-    let mut is_partial = false;
+    let mut not_compared = BTreeMap::new();
     for (lost, forecast) in forecasts {
-        if !deployment.0.contains_key(lost) {
-            is_partial = true;
-            forecast.callers = not_checked(format!("{lost} does not respond"));
-            continue;
-        }
-        let mut log = reader.read(lost, Selection::All).await;
-        if log.groups.iter().any(|(request, _)| request.is_by_role()) {
-            log.gaps.extend(session_gaps.iter().cloned());
-        }
-        let replayed = callers::forecast(&deployment, lost, &log.groups, &sessions);
-        is_partial |= !log.gaps.is_empty() || replayed.counts.not_judged > 0;
-        let check = CallerCheck {
-            gaps: log.gaps.iter().cloned().collect(),
-            log_begins: log.log_begins_s.map(date),
-            ..CallerCheck::default()
+        let mut check = CallerCheck::default();
+        let deployment = match &deployment {
+            Ok(deployment) if deployment.0.contains_key(lost) => deployment,
+            other => {
+                let silence = format!("{lost} does not respond");
+                check
+                    .gaps
+                    .push(other.as_ref().err().cloned().unwrap_or(silence));
+                forecast.callers = Some(check);
+                result.lacks_callers = true;
+                continue;
+            }
         };
-        forecast.add_callers(lost, replayed, &period.words, check);
+        not_compared.extend(forecast.add_replica_gaps(deployment, lost, &diff_command(lost)));
+        let mut requests = Vec::new();
+        match &mut reader {
+            Ok(reader) => {
+                let mut log = reader.read(lost, Selection::All).await;
+                if log.groups.iter().any(|(request, _)| request.is_by_role()) {
+                    log.gaps.extend(session_gaps.iter().cloned());
+                }
+                check.gaps = log.gaps.into_iter().collect();
+                check.log_begins = log.log_begins_s.map(date);
+                requests = log.groups;
+            }
+            Err(why) => check.gaps.push(why.clone()),
+        }
+        let replayed =
+            callers::forecast(deployment, lost, &requests, &sessions, &forecast.wanted());
+        result.lacks_callers |=
+            !check.gaps.is_empty() || replayed.counts.unjudged_percent() > args.allow_unjudged;
+        forecast.add_callers(lost, replayed, &result.period.words, check);
     }
-    (period, is_partial)
+    let example = not_compared.first_key_value().map(|(key, why)| {
+        format!(
+            "the aliases and permissions of {} keys, such as {key}: {why}",
+            not_compared.len()
+        )
+    });
+    result.not_compared = example.or(deployment
+        .err()
+        .map(|why| format!("aliases and permissions: {why}")));
+    result
+}
+
+async fn open_logs<'a>(
+    target: &Target,
+    length: Span,
+    tested: &'a Tested,
+) -> Result<RequestReader<'a>, String> {
+    if serde_json::to_vec(tested).is_ok_and(|json| json.len() > MAX_TESTED_BYTES) {
+        let limit_mib = MAX_TESTED_BYTES >> 20;
+        return Err(format!(
+            "the values in the conditions of policies and grants exceed {limit_mib} MiB"
+        ));
+    }
+    let opened = RequestReader::open(target, length, tested).await;
+    opened.map_err(|error| format!("the audit logs cannot be read: {}", error.explain()))
 }
 
 /// Fails unless every data Region that serves has reported: any of them may be the one that works.

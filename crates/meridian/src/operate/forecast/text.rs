@@ -242,12 +242,11 @@ fn finding(finding: &Finding) -> String {
             .take(MAX_KEYS)
             .map(|it| format!("\n    {it}")),
     );
-    // The fix for a caller names its key, and may quote a policy.
-    let has_placeholder = finding.keys.len() == 1 && finding.kind != Risk::CallersFail;
-    let fix = match finding.keys.first().filter(|_| has_placeholder) {
-        Some(key) => finding.fix.replace(" KEY", &format!(" {key}")),
+    let fix = match finding.keys.first().filter(|_| finding.keys.len() == 1) {
+        Some(key) => finding.fix.replace("KEY", &key.to_string()),
         None => finding.fix.clone(),
     };
+    let access = finding.access.as_ref().map(ToString::to_string);
     let cause = finding
         .precise_cause
         .map(|cause| format!("\n    cause: {}", cause.name()));
@@ -255,11 +254,12 @@ fn finding(finding: &Finding) -> String {
         .may_undo_revocation
         .then(|| format!("\n    {REVOCATION_WARNING}"));
     format!(
-        "\n  {label}: {}{keys}{}{}\n    fix: {}{}",
+        "\n  {label}: {}{keys}{}{}\n    fix: {}{}{}",
         escape_text(&finding.problem),
         rest(finding.keys.len(), MAX_KEYS),
         cause.unwrap_or_default(),
         escape_text(&fix),
+        access.unwrap_or_default(),
         warning.unwrap_or_default()
     )
 }

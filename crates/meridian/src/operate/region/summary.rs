@@ -23,7 +23,7 @@ pub(crate) const EXAMPLES: &str = "Examples:
   meridian status                                the local cluster
   meridian status --operator deployment/operator --json
   meridian status --if-lost us-east-1            what would fail without it
-  meridian status --if-lost --profile admin      each Region in turn, with aliases and permissions
+  meridian status --if-lost                      each Region in turn
 The deployment is healthy if every node serves and there is no alarm. A Region with an alarm is
 unhealthy: degraded while a node still serves, and otherwise down. One that could not be checked
 completely is unknown. `meridian region status` shows more detail.

@@ -2,9 +2,10 @@
 //! the account says of caller and key.
 
 use kms_policy::{Context, Value};
-use kms_types::GrantOperation;
+use kms_types::{GrantOperation, Region};
 
 use super::replay::Replay;
+use crate::account::Key;
 
 /// Beginnings of the keys that no record and no reading gives.
 const UNKNOWN: [&str; 13] = [
@@ -47,9 +48,27 @@ pub(super) fn is_about_vpc(key: &str) -> bool {
     key.starts_with("aws:sourcevpc")
 }
 
+/// Returns the values of [`REGION_KEYS`](super::access::REGION_KEYS).
+pub(super) fn of_region(key: &Key, region: &Region) -> Context {
+    let mut context = Context::default();
+    context.add("aws:RequestedRegion", region.as_str());
+    let kind = |primary: &Region| {
+        if primary == region {
+            "PRIMARY"
+        } else {
+            "REPLICA"
+        }
+    };
+    context.set(
+        "kms:MultiRegionKeyType",
+        key.primary.as_ref().map(|it| kind(it).into()),
+    );
+    context
+}
+
 impl Replay<'_> {
     pub(super) fn conditions(&self) -> Context {
-        let mut context = Context::default();
+        let mut context = of_region(&self.key, &self.call.key.region);
         self.caller.describe(&mut context);
         self.describe_account(&mut context);
         self.describe_key(&mut context);
@@ -57,6 +76,9 @@ impl Replay<'_> {
         match self.call.is_by_service() {
             true => self.describe_service(&mut context),
             false => self.describe_network(&mut context),
+        }
+        for (key, value) in &self.assumed {
+            context.set(key, value.clone());
         }
         context
     }
@@ -96,13 +118,6 @@ impl Replay<'_> {
         }
         context.add("kms:KeyOrigin", key.origin.as_str());
         context.add("kms:MultiRegion", key.primary.is_some());
-        match &key.primary {
-            Some(primary) if *primary == self.call.key.region => {
-                context.add("kms:MultiRegionKeyType", "PRIMARY")
-            }
-            Some(_) => context.add("kms:MultiRegionKeyType", "REPLICA"),
-            None => {}
-        }
         for (name, value) in &key.tags {
             context.add(&format!("aws:ResourceTag/{name}"), value.as_str());
         }
@@ -115,7 +130,6 @@ impl Replay<'_> {
         let call = &self.call;
         // AWS KMS takes no call without TLS.
         context.add("aws:SecureTransport", true);
-        context.add("aws:RequestedRegion", call.key.region.as_str());
         context.set("kms:RequestAlias", call.alias().map(Value::from));
         for (name, value) in &call.context {
             context.add(&format!("kms:EncryptionContext:{name}"), value.as_str());

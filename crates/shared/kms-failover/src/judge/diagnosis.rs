@@ -1,19 +1,18 @@
 //! Why a call that was allowed is denied after the loss. Compares the statements that decide on
-//! both sides, mends the first difference and asks again: so every change of a policy that is
-//! proposed has been tried, and what it would uncover is found with it.
+//! both sides, mends the first difference and asks again, to find what that would uncover.
 
-use kms_policy::Miss;
+use kms_policy::{Miss, PolicyKind};
 use serde_json::{Value, json};
 use std::rc::Rc;
 
 use super::{
     cause::Cause,
     conditions,
-    denies::LostDenies,
+    copied_policy::for_any_key,
     failover::Failover,
-    loss,
     policies::{Cited, Compiled, Place, without_effect},
     replay::{Authorization, Replay},
+    rules::with_moved_context,
     verdict::{Doubt, Obstacle},
 };
 use crate::{
@@ -21,18 +20,16 @@ use crate::{
     document,
     json::{Lenient, map_texts},
     mend::{Change, Edit, Mend},
+    replicas::substitution::translate,
 };
 
 /// More than the kinds of policy that have a say.
 const MOST_OBSTACLES: usize = 16;
-/// The condition keys whose values follow from the Region alone.
-const REGION_KEYS: [&str; 2] = ["aws:requestedregion", "kms:multiregionkeytype"];
 
 pub(super) struct Diagnosis<'f, 'a> {
     failover: &'f Failover<'f, 'a>,
     /// What allowed the call in the lost Region.
     allowed: Authorization,
-    lost_denies: LostDenies,
     after: Replay<'a>,
 }
 
@@ -49,10 +46,8 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
         let mut diagnosis = Self {
             failover,
             allowed: failover.before.authorize(),
-            lost_denies: LostDenies::find(failover.judge, failover.before, &after),
             after,
         };
-        let key_policy = diagnosis.after.key_policy.clone();
         let mut is_blocked = false;
         while !found.is_allowed() && obstacles.len() < MOST_OBSTACLES {
             let obstacle = match diagnosis.first_obstacle(&found) {
@@ -71,7 +66,7 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
                 break;
             }
             match (&found.deny, &obstacle.mend) {
-                (Some(deny), Mend::Change(_)) => {
+                (Some(deny), _) => {
                     is_blocked = true;
                     diagnosis.look_past(deny);
                 }
@@ -80,41 +75,12 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
             obstacles.push(obstacle);
             found = diagnosis.after.authorize();
         }
-        if let Some(first) = obstacles.first_mut() {
-            let policy = match &first.mend {
-                Mend::Edit(edit) if matches!(edit.policy.place, Place::Inline { .. }) => {
-                    &edit.policy
-                }
-                _ => &key_policy,
-            };
-            first.denies = diagnosis.lost_denies.edits(policy, &diagnosis.after);
-            let stops_call = |it: &Edit| diagnosis.applies(&it.policy.place, &it.statement);
-            let may_stop_others = diagnosis.lost_denies.may_lock_out;
-            if may_stop_others || first.denies.iter().any(stops_call) {
-                let fact = format!(
-                    "{}, and a Deny of the lost Region would not hold there",
-                    first.fact
-                );
-                first.mend = Change::ByHand { fact }.into();
-                is_blocked = true;
-            }
-        }
-        // Access is widened only if the call then succeeds.
-        if is_blocked || !found.is_allowed() {
-            for obstacle in &mut obstacles {
-                obstacle.denies.clear();
-                if !matches!(obstacle.mend, Mend::Change(Change::ByHand { .. })) {
-                    let fact = obstacle.fact.clone();
-                    obstacle.mend = Change::Withheld { fact }.into();
-                }
-            }
-        }
         Ok(obstacles)
     }
 
     fn first_obstacle(&self, found: &Authorization) -> Result<Obstacle, Doubt> {
         if let Some(deny) = &found.deny {
-            return Ok(self.denial(deny));
+            return Ok(denied_by(deny));
         }
         if let Some(level) = found.guardrails.iter().position(Option::is_none) {
             let model = self.allowed.guardrails.get(level).and_then(Option::as_ref);
@@ -160,23 +126,6 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
         ))
     }
 
-    fn denial(&self, deny: &Cited) -> Obstacle {
-        let mut obstacle = denied_by(deny);
-        let statement = self.widened(deny.json());
-        let mut at_home = self.failover.before.policies();
-        if self.failover.judge.loss.extends_exceptions
-            && at_home.any(|policy| document::statements(&policy.document).contains(deny.json()))
-            && !self.applies(&deny.policy.place, &statement)
-        {
-            obstacle.mend = Mend::Edit(Edit {
-                policy: deny.policy.clone(),
-                position: Some(deny.position),
-                statement,
-            });
-        }
-        obstacle
-    }
-
     /// `policy` does not allow what `model` allowed.
     fn silence(&self, policy: &Rc<Compiled>, model: Option<&Cited>) -> Obstacle {
         let Some(model) = model else {
@@ -189,38 +138,12 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
                 ..obstacle
             };
         }
-        let mut position = (model.policy.place == policy.place).then_some(model.position);
-        let mut statement = self.widened(model.json());
-        // A whole statement may allow what a Deny forbade only in the lost Region.
-        if !self.applies(&policy.place, &statement) || position.is_some() && self.lost_denies.exist
-        {
-            position = None;
-            statement = self.for_this_replica(statement, &policy.place);
-        }
-        if position.is_none() {
-            statement.unset("Sid");
-            // The others that the statement names may have been removed here on purpose.
-            let caller = &self.after.call.principal;
-            if statement
-                .at("Principal")
-                .at("AWS")
-                .texts()
-                .any(|name| name == caller)
-            {
-                statement.set("Principal", json!({ "AWS": caller }));
-            }
-            if matches!(policy.place, Place::Key(_)) {
-                self.lost_denies.limit(&mut statement, &self.after);
-            }
-        }
+        let mut statement = self.mirrored(model, &policy.place);
+        self.limit_to_caller(&mut statement, model, &policy.place);
         Obstacle {
             cause: cause(&policy.place, unmet.as_slice()),
             statement: Some(model.clone()),
-            mend: Mend::Edit(Edit {
-                policy: policy.clone(),
-                position,
-                statement,
-            }),
+            mend: self.edit(policy.clone(), statement),
             ..not_allowed_by(&policy.place)
         }
     }
@@ -232,10 +155,11 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
             None => {
                 let place = &model.policy.place;
                 let fact = format!("{place} does not allow the call on {}", self.after.call.key);
-                let mend = Mend::Edit(self.permission(model)?);
+                let mend = self.permission(model)?;
                 let lost = &self.failover.judge.loss.region;
-                let mut resources = model.json().at("Resource").texts();
-                let is_pinned = unmet.is_none() && resources.any(|arn| arn.contains(lost.as_str()));
+                let miss = self.miss(&model.policy, model.position);
+                let is_pinned = miss == Some(Miss::Resource)
+                    && self.after.call.key.key == self.failover.before.call.key.key;
                 Obstacle {
                     summary: is_pinned.then(|| format!("its IAM policy names only the {lost} ARN")),
                     ..Obstacle::new(cause(place, unmet.as_slice()), fact, mend)
@@ -248,45 +172,100 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
         })
     }
 
-    /// Returns `true` if the statement, in a policy at `place`, would apply to the call.
-    fn applies(&self, place: &Place, statement: &Value) -> bool {
-        let document = document::with_statements(&Value::Null, vec![statement.clone()]);
-        Compiled::new(place.clone(), document).is_ok_and(|policy| {
-            let traces = self.after.trace(&policy, &self.after.conditions());
-            traces.iter().any(|(_, trace)| trace.miss.is_none())
+    fn edit(&self, policy: Rc<Compiled>, statement: Value) -> Mend {
+        Mend::Edit(Edit {
+            key: self.after.call.key.key,
+            policy,
+            statement,
         })
     }
 
-    /// Narrows a statement to this action on this replica, where its conditions on the Region have
-    /// nothing left to say.
-    fn for_this_replica(&self, mut statement: Value, place: &Place) -> Value {
-        statement.unset("NotAction");
-        statement.unset("NotResource");
-        statement.set("Action", self.after.action());
-        match place {
-            Place::Key(_) => statement.set("Resource", "*"),
-            _ => statement.set("Resource", self.after.call.key.to_string()),
+    /// Returns an Allow for this action on this replica, with the conditions of `model`. Those on
+    /// the Region have nothing left to say there.
+    fn mirrored(&self, model: &Cited, place: &Place) -> Value {
+        let (before, after) = (self.failover.before, &self.after);
+        let loss = self.failover.judge.loss;
+        let free = translate(
+            &for_any_key(model.json()),
+            loss.region.as_str(),
+            loss.to.as_str(),
+        );
+        let mut conditions = free.at("Condition").clone();
+        let sides = [before, after].map(|it| [it.call.vpc_endpoint.as_deref(), it.vpc]);
+        let [old, new] = sides;
+        let networks = Vec::from_iter(
+            old.into_iter()
+                .zip(new)
+                .filter_map(|(old, new)| old.zip(new)),
+        );
+        for line in document::conditions(&free).filter(|it| conditions::is_about_vpc(&it.key)) {
+            let moved = |text: &str| {
+                networks
+                    .iter()
+                    .fold(loss.moved(text), |it, (old, new)| it.replace(old, new))
+            };
+            document::set_condition(
+                &mut conditions,
+                line.operator,
+                line.name,
+                map_texts(line.values, &moved),
+            );
         }
-        let mut kept = json!({});
-        for line in document::conditions(&statement) {
-            if !REGION_KEYS.contains(&line.key.as_str()) {
-                let mut lines = kept.get(line.operator).cloned().unwrap_or(json!({}));
-                lines.set(line.name, line.values.clone());
-                kept.set(line.operator, lines);
+        let of_service = with_moved_context(&conditions, loss);
+        if after.call.is_by_service() && of_service != conditions {
+            conditions = of_service;
+            // The caller's own requests keep their context.
+            if after.call.via.is_some() {
+                document::set_condition(&mut conditions, "Null", "kms:ViaService", "false".into());
             }
         }
-        match kept.members().count() {
-            0 => statement.unset("Condition"),
-            _ => statement.set("Condition", kept),
-        }
+        let resource = match place {
+            Place::Key(_) => "*".to_owned(),
+            _ => after.call.key.to_string(),
+        };
+        let mut statement =
+            json!({ "Effect": "Allow", "Action": after.action, "Resource": resource });
+        document::set_conditions(&mut statement, conditions);
         statement
+    }
+
+    /// The others whom `model` or a shared policy is about may be left out here on purpose.
+    fn limit_to_caller(&self, statement: &mut Value, model: &Cited, place: &Place) {
+        let caller = self.after.call.principal.as_str();
+        let has_principal = place.grammar() == PolicyKind::Key;
+        if has_principal && self.after.call.is_service_principal() {
+            return statement.set("Principal", json!({ "Service": caller }));
+        }
+        let mut named = model.json().at("Principal").at("AWS").texts();
+        if has_principal && named.any(|it| it == caller) && IamName::of(caller).kind != "root" {
+            return statement.set("Principal", json!({ "AWS": caller }));
+        }
+        // How a statement names the caller decides whether its IAM policies count too.
+        let model = document::without_deleted(model.json()).unwrap_or_default();
+        for element in ["Principal", "NotPrincipal"]
+            .into_iter()
+            .filter(|_| has_principal)
+        {
+            if let Some(principals) = model.get(element) {
+                statement.set(element, principals.clone());
+            }
+        }
+        let mut conditions = statement.at("Condition").clone();
+        document::set_condition(
+            &mut conditions,
+            "ArnEquals",
+            "aws:PrincipalArn",
+            caller.into(),
+        );
+        document::set_conditions(statement, conditions);
     }
 
     /// A trace ends at a statement's first miss, so a Region's ARN can hide a missing tag or alias.
     fn attribute_for(&self, model: &Cited, unmet: Option<&str>) -> Option<Obstacle> {
         let hidden = || {
             let place = &model.policy.place;
-            let statement = self.for_this_replica(self.widened(model.json()), place);
+            let mut statement = self.mirrored(model, place);
+            self.limit_to_caller(&mut statement, model, place);
             let document = document::with_statements(&Value::Null, vec![statement]);
             let key = self.unmet_key(&Compiled::new(place.clone(), document).ok()?, 0)?;
             self.missing_attribute(&key)
@@ -325,21 +304,14 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
 
     /// Just this action on this key, in a policy of its own: that of `model` may be shared with
     /// others.
-    fn permission(&self, model: &Cited) -> Result<Edit, Doubt> {
+    fn permission(&self, model: &Cited) -> Result<Mend, Doubt> {
         let call = &self.after.call;
         let name = format!("kms-in-{}", call.key.region);
         let place = Place::Inline {
             owner: call.principal.clone(),
             name: name.clone(),
         };
-        let mut statement =
-            json!({ "Effect": "Allow", "Action": self.after.action(), "Resource": call.key });
-        if let Some(condition) = self.widened(model.json()).get("Condition") {
-            statement.set("Condition", condition.clone());
-        }
-        if !self.applies(&place, &statement) {
-            statement = self.for_this_replica(statement, &place);
-        }
+        let statement = self.mirrored(model, &place);
         // The account's, if an earlier mend has made it.
         let owner = self.after.account.identities.get(&call.principal);
         let existing = owner.and_then(|owner| owner.inline_policies.get(&name));
@@ -348,11 +320,7 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
             .judge
             .policies
             .at(place, existing.unwrap_or(&Value::Null))?;
-        Ok(Edit {
-            policy,
-            position: None,
-            statement,
-        })
+        Ok(self.edit(policy, statement))
     }
 
     fn missing_grant(&self, grant: &Value) -> Result<Obstacle, Doubt> {
@@ -366,7 +334,10 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
         }) {
             return Err(Doubt::ServiceGrant);
         }
-        let mut terms = grant.clone();
+        let loss = self.failover.judge.loss;
+        let mut terms = translate(grant, loss.region.as_str(), loss.to.as_str());
+        let operations = std::collections::BTreeSet::from_iter(grant.at("Operations").texts());
+        terms.set("Operations", Value::from_iter(operations));
         if document::is_unique_id(grant.text("RetiringPrincipal")) {
             terms.unset("RetiringPrincipal");
         }
@@ -374,7 +345,7 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
             .get_mut("Constraints")
             .filter(|_| self.after.call.is_by_service())
         {
-            *constraints = map_texts(constraints, &|text| self.failover.judge.loss.moved(text));
+            *constraints = map_texts(constraints, &|text| loss.moved(text));
         }
         let key = &self.after.call.key;
         let fact = format!("no grant on {key} allows the call for {}", grantee(grant));
@@ -389,35 +360,20 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
         ))
     }
 
+    fn miss(&self, policy: &Rc<Compiled>, position: usize) -> Option<Miss> {
+        let mut traces = self
+            .after
+            .trace(policy, &self.after.conditions())
+            .into_iter();
+        traces.find(|(cited, _)| cited.position == position)?.1.miss
+    }
+
     /// The condition key that keeps a statement from applying after the loss.
     fn unmet_key(&self, policy: &Rc<Compiled>, position: usize) -> Option<String> {
-        let traces = self.after.trace(policy, &self.after.conditions());
-        let (_, trace) = traces
-            .into_iter()
-            .find(|(cited, _)| cited.position == position)?;
-        match trace.miss? {
+        match self.miss(policy, position)? {
             Miss::Condition { key, .. } => Some(key.to_lowercase()),
             Miss::Action | Miss::Principal | Miss::Resource | Miss::Undecided => None,
         }
-    }
-
-    /// The statement for the key, the endpoint and the VPC of both sides.
-    fn widened(&self, statement: &Value) -> Value {
-        let names = |side: &Replay<'_>| {
-            [
-                Some(side.call.key.key.to_string()),
-                side.call.vpc_endpoint.clone(),
-                side.vpc.map(str::to_owned),
-            ]
-        };
-        let sides = std::iter::zip(names(self.failover.before), names(&self.after));
-        let pairs: Vec<(String, String)> = sides.filter_map(|(old, new)| old.zip(new)).collect();
-        loss::widened(statement, &|text| {
-            let moved = self.failover.judge.loss.moved(text);
-            pairs
-                .iter()
-                .fold(moved, |text, (old, new)| text.replace(old, new))
-        })
     }
 
     fn try_out(&mut self, mend: &Mend) {
@@ -454,26 +410,9 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
     }
 
     fn replace(&mut self, policy: &Compiled, document: Value) {
-        let Ok(edited) = Compiled::new(policy.place.clone(), document) else {
-            return;
-        };
-        let Replay {
-            key_policy,
-            identity_policies,
-            boundary,
-            guardrails,
-            ..
-        } = &mut self.after;
-        if policy.document.is_null() {
-            identity_policies.push(edited.clone());
+        if let Ok(edited) = Compiled::new(policy.place.clone(), document) {
+            self.after.replace(&edited);
         }
-        let policies = std::iter::once(key_policy)
-            .chain(identity_policies)
-            .chain(boundary)
-            .chain(guardrails.iter_mut().flatten());
-        policies
-            .filter(|known| known.place == policy.place)
-            .for_each(|known| *known = edited.clone());
     }
 
     /// No account can change such a policy.

@@ -29,6 +29,7 @@ struct Way {
     error: Option<&'static str>,
     obstacles: Vec<Obstacle>,
     doubt: Option<Doubt>,
+    moved: Option<Box<Call>>,
 }
 
 impl<'a> Failover<'_, 'a> {
@@ -43,6 +44,7 @@ impl<'a> Failover<'_, 'a> {
             return Ok(Outcome::Stops {
                 error: "UnrecognizedClientException",
                 obstacles: vec![obstacle],
+                moved: None,
             });
         }
         let id = self.needed_key();
@@ -53,10 +55,11 @@ impl<'a> Failover<'_, 'a> {
             error,
             mut obstacles,
             doubt,
+            moved,
         } = match self.judge.successor.keys.get(&id) {
             Some(key) => self.way_to(id, Cow::Borrowed(key)),
             None if self.before.key.is_aws_managed => return Err(Doubt::NoManagedKey),
-            None if id.is_multi_region() => self.way_to_new_replica(id),
+            None if id.is_multi_region() => self.way_to_new_replica(id)?,
             None => Way {
                 obstacles: vec![self.judge.no_key(&self.before.call, &self.before.key)],
                 ..Way::default()
@@ -71,6 +74,7 @@ impl<'a> Failover<'_, 'a> {
             (false, _) => Ok(Outcome::Stops {
                 error: error.unwrap_or("ThrottlingException"),
                 obstacles,
+                moved,
             }),
             (true, Some(doubt)) => Err(doubt),
             (true, None) if self.before.has_unread_policies() => Err(Doubt::ForeignCaller),
@@ -178,11 +182,10 @@ impl<'a> Failover<'_, 'a> {
     }
 
     /// Goes on with the replica that the mend would make.
-    fn way_to_new_replica(&self, id: KeyId) -> Way {
-        let loss = self.judge.loss;
-        let mut replica = Key::clone(&self.before.key);
-        replica.policy = loss.widened_policy(&replica.policy);
-        replica.grants.clear();
+    fn way_to_new_replica(&self, id: KeyId) -> Result<Way, Doubt> {
+        let Replay { key, call, .. } = self.before;
+        let target = self.judge.account.key_arn(&self.judge.loss.to, id);
+        let mut replica = self.judge.copy_of(key, &call.key, &target)?;
         if replica.is_imported() {
             replica.state = "PendingImport".into();
         }
@@ -197,7 +200,7 @@ impl<'a> Failover<'_, 'a> {
             }
         }
         way.obstacles.insert(0, self.judge.no_replica(id));
-        way
+        Ok(way)
     }
 
     fn way_to(&self, id: KeyId, key: Cow<'a, Key>) -> Way {
@@ -290,6 +293,7 @@ impl<'a> Failover<'_, 'a> {
             error: after.state_error(),
             obstacles: Vec::new(),
             doubt: self.doubt_about_address(&after),
+            moved: Some(Box::new(after.call.clone())),
         };
         match self
             .check_conditions(&after)
@@ -300,7 +304,7 @@ impl<'a> Failover<'_, 'a> {
                 way.error = Some(ACCESS_DENIED);
                 way.obstacles = obstacles;
             }
-            Err(doubt) => way.doubt = Some(doubt),
+            Err(doubt) => (way.doubt, way.moved) = (Some(doubt), None),
         }
         way.obstacles.extend(state);
         way

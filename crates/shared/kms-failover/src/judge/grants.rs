@@ -22,6 +22,14 @@ impl Replay<'_> {
             context: &ComparedContext::new(pairs),
             source_arn: self.source_arn(),
         };
+        let mut own = self
+            .own_grants()
+            .filter(|_| super::access::operation(&self.action).is_some());
+        own.find(|grant| terms(self.account.id, grant).allow(&asked))
+            .cloned()
+    }
+
+    pub(super) fn own_grants(&self) -> impl Iterator<Item = &Value> {
         let mut names = vec![self.call.principal.clone(), self.caller.principal.arn()];
         let role = IamName::of(&self.call.principal);
         if let Some(session) = self
@@ -32,13 +40,8 @@ impl Replay<'_> {
         {
             names.push(format!("{}:{}:{session}", role.account, role.name));
         }
-        let mut own = self
-            .key
-            .grants
-            .iter()
-            .filter(|grant| names.iter().any(|name| name == grantee(grant)));
-        own.find(|grant| terms(self.account.id, grant).allow(&asked))
-            .cloned()
+        let grants = self.key.grants.iter();
+        grants.filter(move |grant| names.iter().any(|name| name == grantee(grant)))
     }
 }
 

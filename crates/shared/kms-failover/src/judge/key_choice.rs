@@ -33,6 +33,7 @@ impl Judge<'_> {
         Some(Outcome::Stops {
             error: call.key_id.as_ref().map_or(ACCESS_DENIED, |_| NOT_FOUND),
             obstacles: vec![obstacle],
+            moved: None,
         })
     }
 

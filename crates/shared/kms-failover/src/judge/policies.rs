@@ -1,17 +1,20 @@
 //! The policies of an account, each compiled when it is first needed, and known by where it stands.
 
-use kms_policy::{NamedPolicy, Policy, PolicyKind};
+use kms_policy::{Context, NamedPolicy, Policy, PolicyKind};
 use kms_types::{KeyArn, Region};
 use serde_json::{Value, json};
 use std::{
-    cell::RefCell,
+    cell::{OnceCell, RefCell},
     collections::{BTreeSet, HashMap},
     fmt,
     rc::Rc,
     sync::Arc,
 };
 
-use super::verdict::Doubt;
+use super::{
+    access::{ActionSet, action_set},
+    verdict::Doubt,
+};
 use crate::{
     account::{Account, ControlPolicy, Identity, RESOURCE_CONTROL},
     document,
@@ -73,6 +76,8 @@ pub struct Compiled {
     pub(super) condition_keys: BTreeSet<String>,
     /// Where each statement of `named` is in the document.
     positions: Vec<usize>,
+    /// The actions of each statement of `named`.
+    actions: OnceCell<Vec<ActionSet>>,
 }
 
 /// One statement of a document.
@@ -98,11 +103,6 @@ impl Compiled {
         let (positions, mut statements): (Vec<_>, Vec<_>) = numbered
             .filter_map(|(position, statement)| Some((position, relevant(statement)?)))
             .unzip();
-        let condition_keys = statements
-            .iter()
-            .flat_map(document::conditions)
-            .flat_map(|condition| Vec::from_iter(condition.inputs()))
-            .collect();
         if statements.is_empty() {
             statements.push(without_effect(place.grammar()));
         }
@@ -112,6 +112,11 @@ impl Compiled {
             place: name.clone(),
             why: error.to_string(),
         })?;
+        let tests = (0..positions.len()).flat_map(|index| policy.tests(index));
+        let condition_keys = tests
+            .flat_map(document::inputs)
+            .map(str::to_owned)
+            .collect();
         let named = NamedPolicy {
             name,
             policy: Arc::new(policy),
@@ -122,7 +127,26 @@ impl Compiled {
             named,
             condition_keys,
             positions,
+            actions: OnceCell::new(),
         }))
+    }
+
+    pub(super) fn actions(&self, index: usize) -> ActionSet {
+        let of = |index| action_set(|action| self.named.policy.covers_action(index, action));
+        let all = self
+            .actions
+            .get_or_init(|| (0..self.positions.len()).map(of).collect());
+        all.get(index).copied().unwrap_or_default()
+    }
+
+    /// Returns the values that its conditions test, with `filler` for each `*`.
+    pub(super) fn tested_values(&self, filler: &str) -> Vec<(&str, kms_policy::Value)> {
+        let of = |index| {
+            self.named
+                .policy
+                .tested_values(index, &Context::default(), filler)
+        };
+        (0..self.positions.len()).flat_map(of).collect()
     }
 
     /// The statement that the policy engine knows by this index.

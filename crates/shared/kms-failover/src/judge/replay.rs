@@ -19,6 +19,7 @@ use super::{
 use crate::{
     account::{Account, IamName, Key, RESOURCE_CONTROL, SERVICE_CONTROL},
     document,
+    json::Lenient,
     mend::Change,
     traffic::Call,
 };
@@ -29,6 +30,10 @@ pub(super) struct Replay<'a> {
     pub(super) call: Call,
     pub(super) key: Cow<'a, Key>,
     pub(super) aliases: Vec<String>,
+    /// That of the call, unless it stands for a request that no grant can allow.
+    pub(super) action: String,
+    /// Condition keys to set or to leave out.
+    pub(super) assumed: Vec<(String, Option<kms_policy::Value>)>,
     /// Of the call's endpoint, if that was read.
     pub(super) vpc: Option<&'a str>,
     /// Without its policies.
@@ -80,6 +85,8 @@ impl<'a> Replay<'a> {
                 .get(&(&call.key.region, call.key.key))
                 .cloned()
                 .unwrap_or_default(),
+            action: format!("kms:{}", call.operation),
+            assumed: Vec::new(),
             vpc: None,
             caller: Caller::bare(principal(account, &call).ok_or(Doubt::UnknownCaller)?),
             key_policy: policies.at(Place::Key(call.key.clone()), &key.policy)?,
@@ -160,8 +167,32 @@ impl<'a> Replay<'a> {
         self.is_foreign() && !self.account.identities.contains_key(&self.call.principal)
     }
 
-    pub(super) fn action(&self) -> String {
-        format!("kms:{}", self.call.operation)
+    pub(super) fn set_action(&mut self, action: &str) {
+        // No key state stands in the way of this one.
+        self.call.operation =
+            super::access::operation(action).unwrap_or(GrantOperation::DescribeKey);
+        action.clone_into(&mut self.action);
+    }
+
+    /// Puts an edited policy in the place of the present one, or gives the caller a new one.
+    pub(super) fn replace(&mut self, edited: &Rc<Compiled>) {
+        let is_own =
+            matches!(&edited.place, Place::Inline { owner, .. } if *owner == self.call.principal);
+        if is_own
+            && self
+                .identity_policies
+                .iter()
+                .all(|it| it.place != edited.place)
+        {
+            self.identity_policies.push(edited.clone());
+        }
+        let policies = std::iter::once(&mut self.key_policy)
+            .chain(&mut self.identity_policies)
+            .chain(&mut self.boundary)
+            .chain(self.guardrails.iter_mut().flatten());
+        for policy in policies.filter(|it| it.place == edited.place) {
+            *policy = edited.clone();
+        }
     }
 
     /// What KMS answers: permission comes before the state of the key (section 1.8).
@@ -172,9 +203,13 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// The rows of section 3 for the operations that use a key.
     pub(super) fn state_error(&self) -> Option<&'static str> {
-        match (self.call.operation, self.key.state.as_str()) {
+        self.state_error_of(self.call.operation)
+    }
+
+    /// The rows of section 3 for the operations that use a key.
+    pub(super) fn state_error_of(&self, operation: GrantOperation) -> Option<&'static str> {
+        match (operation, self.key.state.as_str()) {
             (_, "Enabled" | "Updating") | (GrantOperation::DescribeKey, _) => None,
             (GrantOperation::GetPublicKey, "Disabled" | "Stopped")
             | (GrantOperation::CreateGrant, "Stopped")
@@ -287,7 +322,7 @@ impl<'a> Replay<'a> {
         });
         engine(&Request {
             caller,
-            action: &self.action(),
+            action: &self.action,
             target,
             context,
         })
@@ -307,16 +342,24 @@ impl<'a> Replay<'a> {
             .policies()
             .filter(|policy| policy.condition_keys.iter().any(|key| is_wanted(key)));
         let mut tested = BTreeSet::new();
-        for (cited, trace) in policies.flat_map(|policy| self.trace(policy, &self.conditions())) {
-            if matches!(trace.miss, None | Some(Miss::Condition { .. })) {
-                let lines = document::conditions(cited.json())
-                    .filter(|line| line.inputs().any(|key| is_wanted(&key)));
-                tested.extend(lines.map(|line| {
-                    (
-                        line.name.to_owned(),
-                        format!("{} {}", line.operator, line.values),
-                    )
-                }));
+        for policy in policies {
+            let traces = self.trace(policy, &self.conditions());
+            for (index, (cited, trace)) in traces.iter().enumerate() {
+                if !matches!(trace.miss, None | Some(Miss::Condition { .. })) {
+                    continue;
+                }
+                let tests = policy.named.policy.tests(index);
+                for test in tests.filter(|it| document::inputs(*it).any(&is_wanted)) {
+                    let values = cited
+                        .json()
+                        .at("Condition")
+                        .at(test.operator())
+                        .at(test.name());
+                    tested.insert((
+                        test.name().to_owned(),
+                        format!("{} {values}", test.operator()),
+                    ));
+                }
             }
         }
         tested

@@ -4,7 +4,7 @@ use kms_types::Region;
 
 use super::{cause::Cause, policies::Cited};
 use crate::{
-    mend::{Change, Edit, Mend},
+    mend::{Change, Mend},
     traffic::Call,
 };
 
@@ -32,6 +32,8 @@ pub enum Outcome {
         error: &'static str,
         /// All of them, so that mending one does not merely uncover the next.
         obstacles: Vec<Obstacle>,
+        /// The call in the survivor, if the model can decide it there.
+        moved: Option<Box<Call>>,
     },
 }
 
@@ -42,8 +44,6 @@ pub struct Obstacle {
     pub summary: Option<String>,
     pub statement: Option<Cited>,
     pub mend: Mend,
-    /// The lost Region's Denies, without which the mends of this call would allow too much.
-    pub denies: Vec<Edit>,
 }
 
 impl Obstacle {
@@ -54,7 +54,6 @@ impl Obstacle {
             summary: None,
             statement: None,
             mend,
-            denies: Vec::new(),
         }
     }
 
@@ -65,7 +64,7 @@ impl Obstacle {
 }
 
 /// Why a call is not judged. It is then neither a finding nor fine.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Doubt {
     #[error("the key belongs to another account")]
     ForeignKey,

@@ -4,8 +4,9 @@ use kms_types::KeyId;
 use serde_json::{Value, json};
 
 use super::{
-    Change, Plan, Step,
-    keys::{alias_resource, state_of},
+    Change, Plan, Step, Withholding,
+    guard::{query_literal, unless},
+    keys::state_of,
     syntax::{Cli, Resource, comment, literal},
 };
 use crate::{
@@ -49,11 +50,18 @@ impl Plan<'_> {
                     ),
                 )
             },
-            Change::Withheld { fact } => by_hand(
-                format!("Fix this later: {fact}."),
-                "The call would still fail for another cause. Resolve that, and check again."
-                    .into(),
-            ),
+            Change::Withheld { fact, reason } => Step {
+                only_before: match reason {
+                    // Its other obstacles say whether they can wait.
+                    Withholding::StillFails => None,
+                    Withholding::TagValue | Withholding::AliasTaken(_) => None,
+                    _ => Some("the required change is unknown"),
+                },
+                ..by_hand(
+                    format!("Decide what to do: {fact}."),
+                    format!("No command is proposed, because {reason}."),
+                )
+            },
         })
     }
 
@@ -67,11 +75,12 @@ impl Plan<'_> {
         let to = &self.loss.to;
         Step {
             summary: format!("Enable {to} and read the account again, or choose another Region."),
-            commands: vec![
-                Cli::new("account enable-region")
+            commands: vec![unless(
+                Cli::new("account get-region-opt-status")
                     .flag("region-name", to)
-                    .to_string(),
-            ],
+                    .flag("query", "starts_with(RegionOptStatus, `\"ENABL\"`)"),
+                Cli::new("account enable-region").flag("region-name", to),
+            )],
             terraform: Resource::new("aws_account_region", to)
                 .text("region_name", to)
                 .line("enabled = true")
@@ -84,7 +93,10 @@ impl Plan<'_> {
     fn enable(&self, key: KeyId, state: &str) -> Step {
         let summary = format!("Make {key} usable in {}.", self.loss.to);
         let enable = self.on_key("kms enable-key", key).to_string();
-        let cancel = self.on_key("kms cancel-key-deletion", key).to_string();
+        let is_kept = self
+            .on_key("kms describe-key", key)
+            .flag("query", "!ends_with(KeyMetadata.KeyState, `\"Deletion\"`)");
+        let cancel = unless(is_kept, self.on_key("kms cancel-key-deletion", key));
         let is_imported = self.lost_key(key).is_some_and(Key::is_imported);
         let (commands, then) = match state {
             "Disabled" => (vec![enable], None),
@@ -118,41 +130,21 @@ impl Plan<'_> {
             summary: format!("Point {name} at {key} in {to}."),
             ..Step::default()
         };
-        let Some(other) = self
-            .account
-            .regions
-            .get(to)
-            .and_then(|regional| regional.aliases.get(name))
-        else {
-            step.add_alias(to, name, &key.to_string(), &self.reference(key));
-            return step;
-        };
-        let command = Cli::new("kms update-alias")
-            .flag("region", to)
-            .flag("alias-name", name)
-            .flag("target-key-id", key);
-        Step {
-            commands: vec![command.to_string()],
-            terraform: alias_resource(to, name, &self.reference(key))
-                .imported(format!("{name}@{to}"))
-                .to_string(),
-            by_hand: Some(format!(
-                "First check that nothing in {to} uses this alias to decrypt data that was \
-                 encrypted under {other}."
-            )),
-            ..step
-        }
+        step.add_alias(to, name, &key.to_string(), &self.reference(key));
+        step
     }
 
     fn tag(&self, key: KeyId, name: &str, value: &str) -> Step {
         let tags = json!([{ "TagKey": name, "TagValue": value }]);
         Step {
             summary: format!("Tag {key} with {name}={value} in {}.", self.loss.to),
-            commands: vec![
-                self.on_key("kms tag-resource", key)
-                    .flag("tags", tags)
-                    .to_string(),
-            ],
+            commands: vec![unless(
+                self.on_key("kms list-resource-tags", key).flag(
+                    "query",
+                    format!("contains(Tags[].TagKey || `[]`, {})", query_literal(name)),
+                ),
+                self.on_key("kms tag-resource", key).flag("tags", tags),
+            )],
             terraform: comment(
                 "Terraform has no separate resource for this. Add the tag to the key's `tags`.",
             ),
@@ -161,6 +153,11 @@ impl Plan<'_> {
     }
 
     fn grant(&self, key: KeyId, terms: &Value) -> Step {
+        // Only with a name does a repetition create no second grant [KMS:CreateGrant].
+        let terms = &mut terms.clone();
+        if terms.text("Name").is_empty() {
+            terms.set("Name", "failover");
+        }
         let mut resource = Resource::new("aws_kms_grant", format!("{key} {terms}"))
             .text("region", &self.loss.to)
             .line(format!("key_id = {}", self.reference(key)));
@@ -194,7 +191,7 @@ impl Plan<'_> {
             ),
             commands: vec![
                 self.on_key("kms create-grant", key)
-                    .flag("cli-input-json", terms)
+                    .flag("cli-input-json", &*terms)
                     .to_string(),
             ],
             terraform: resource.to_string(),
@@ -211,6 +208,10 @@ impl Plan<'_> {
             .flag("region", to)
             .flag("quota-code", code)
             .flag("desired-value", wanted);
+        let is_requested = Cli::new("service-quotas list-requested-service-quota-change-history-by-quota --service-code kms")
+            .flag("region", to)
+            .flag("quota-code", code)
+            .flag("query", format!("contains(RequestedQuotas[].DesiredValue || `[]`, `{wanted}`)"));
         let resource = Resource::new("aws_servicequotas_service_quota", code)
             .text("region", to)
             .text("service_code", "kms")
@@ -221,7 +222,7 @@ impl Plan<'_> {
                 "Raise the quota in {to} to {wanted} requests per second, twice the recorded \
                  peak."
             ),
-            commands: vec![command.to_string()],
+            commands: vec![unless(is_requested, command)],
             terraform: resource.to_string(),
             only_before: Some("AWS may take days to approve the increase"),
             ..Step::default()

@@ -5,9 +5,11 @@ use serde_json::{Value, json};
 
 use super::{
     Change, Plan, Step,
+    guard::{require_policy, set_policy, unless},
+    stand_in,
     syntax::{Cli, Resource, literal},
 };
-use crate::{account::Key, judge::policies::Place};
+use crate::account::Key;
 
 const REPLICA: &str = "aws_kms_replica_key";
 const EXTERNAL_REPLICA: &str = "aws_kms_replica_external_key";
@@ -19,19 +21,20 @@ impl Plan<'_> {
         let old = self.lost_key(id)?;
         let lost = &self.loss.region;
         let to = &self.loss.to;
-        let policy = self.loss.widened_policy(&old.policy);
-        let alias = format!("alias/multi-region/{id}");
-        let (create, primary) = creation(id, old, lost, &policy);
+        let new = stand_in(&Change::NewKey { key: id })?;
+        let policy = self.new_policy(to, new)?;
+        let alias = Change::NewKey { key: id }.new_alias()?;
+        let (create, primary) = creation(id, old, lost, self.new_policy(lost, new)?);
         let primary = primary.line("multi_region = true");
-        let (replicate, replica) = self.replication(Resource::new(REPLICA, id), old, lost, &policy);
+        let (replicate, replica) = self.replication(Resource::new(REPLICA, id), old, lost, policy);
         let replica = replica.line(format!("primary_key_arn = {}", primary.arn()));
         let mut step = Step {
             summary: format!("Create a multi-Region key, {alias}, to use instead of {id}."),
-            commands: vec![
-                format!("key=$({create} --multi-region)"),
-                format!("{replicate} --key-id \"$key\""),
-                wait_for(to, "\"$key\""),
-            ],
+            commands: vec![create_once(
+                lost,
+                &alias,
+                format!("{create} --multi-region"),
+            )],
             terraform: format!("{primary}{replica}"),
             by_hand: Some(
                 "Switch callers to the new key, and re-encrypt their data or distribute the new \
@@ -43,6 +46,8 @@ impl Plan<'_> {
             ..Step::default()
         };
         step.add_alias(lost, &alias, "\"$key\"", &primary.arn());
+        step.commands
+            .extend(replicate_once(replicate, to, "\"$key\"", policy));
         step.add_alias(to, &alias, "\"$key\"", &replica.arn());
         Some(step)
     }
@@ -51,14 +56,15 @@ impl Plan<'_> {
     pub(super) fn key_for_copies(&self, id: KeyId) -> Option<Step> {
         let old = self.lost_key(id)?;
         let to = &self.loss.to;
-        let alias = format!("alias/copies/{id}");
-        let (create, key) = creation(id, old, to, &self.loss.widened_policy(&old.policy));
+        let alias = Change::KeyForCopies { key: id }.new_alias()?;
+        let policy = self.new_policy(to, stand_in(&Change::KeyForCopies { key: id })?)?;
+        let (create, key) = creation(id, old, to, policy);
         let mut step = Step {
             summary: format!(
                 "Create a key in {to}, {alias}, for copies of the service data that {id} \
                  encrypts."
             ),
-            commands: vec![format!("key=$({create})")],
+            commands: vec![create_once(to, &alias, create.to_string())],
             terraform: key.to_string(),
             by_hand: Some(
                 "Copy the data to the failover Region under the new key, for example by \
@@ -82,24 +88,44 @@ impl Plan<'_> {
         let key = self.lost_key(id)?;
         let primary = key.primary.as_ref().unwrap_or(&self.loss.region);
         let to = &self.loss.to;
-        let policy = match self.policies.get(&Place::Key(self.account.key_arn(to, id))) {
-            Some((edited, _)) => edited.clone(),
-            None => self.loss.widened_policy(&key.policy),
-        };
-        let (command, replica) = self.replication(self.new_replica(id)?, key, primary, &policy);
-        Some(Step {
+        let step = Step {
             summary: format!("Replicate {id} to {to}."),
-            commands: vec![
-                command.flag("key-id", id).to_string(),
-                wait_for(to, &id.to_string()),
-            ],
-            terraform: replica
-                .text("primary_key_arn", self.account.key_arn(primary, id))
-                .to_string(),
             only_before: (*primary == self.loss.region)
                 .then_some("replication needs the primary key, which is in the lost Region"),
             ..Step::default()
+        };
+        if self.is_evicted(id) {
+            // It returns with its own policy and tags.
+            let is_back = self
+                .on_key("kms describe-key", id)
+                .flag("query", "KeyMetadata.KeyState != `\"Unavailable\"`");
+            let command = Cli::new("kms replicate-key")
+                .flag("region", primary)
+                .flag("replica-region", to)
+                .flag("key-id", id);
+            return Some(Step {
+                commands: vec![unless(is_back, command), wait_for(to, &id.to_string())],
+                ..step
+            });
+        }
+        let policy = self.new_policy(to, id)?;
+        let (command, replica) = self.replication(self.new_replica(id)?, key, primary, policy);
+        Some(Step {
+            commands: replicate_once(command, to, &id.to_string(), policy).into(),
+            terraform: replica
+                .text("primary_key_arn", self.account.key_arn(primary, id))
+                .to_string(),
+            ..step
         })
+    }
+
+    /// Returns `true` if the survivor still has a key that has to be replicated to it.
+    pub(super) fn is_evicted(&self, id: KeyId) -> bool {
+        self.exists(&self.account.key_arn(&self.loss.to, id))
+    }
+
+    fn new_policy(&self, region: &Region, key: KeyId) -> Option<&Value> {
+        self.drafts.policy(&self.account.key_arn(region, key))
     }
 
     /// The resource of a replica that this plan makes.
@@ -145,7 +171,8 @@ fn creation(id: KeyId, like: &Key, region: &Region, policy: &Value) -> (Cli, Res
         .text("region", region)
         .text("customer_master_key_spec", &like.spec)
         .text("key_usage", &like.usage);
-    with_properties(command, resource, like, policy)
+    let (command, resource) = with_properties(command, resource, like, policy);
+    (command.flag("policy", policy), resource)
 }
 
 fn with_properties(
@@ -158,10 +185,37 @@ fn with_properties(
         command = command.flag("tags", like.tag_list());
         resource = resource.value("tags", &like.own_tags().collect());
     }
-    (
-        command.flag("policy", policy),
-        resource.document("policy", policy).line(KEEP),
+    (command, resource.document("policy", policy).line(KEEP))
+}
+
+/// Sets `$key` to the key of `alias`, or else to a new one.
+fn create_once(region: &Region, alias: &str, create: String) -> String {
+    format!(
+        "{{ key=$({} 2>/dev/null) || key=$({create}); }}",
+        target_of(region, alias)
     )
+}
+
+/// A replica that exists must have the policy that was checked. `key` is a word of the shell.
+fn replicate_once(replicate: Cli, region: &Region, key: &str, policy: &Value) -> [String; 4] {
+    let exists = format!("{} >/dev/null 2>&1", state_of(region, key));
+    [
+        set_policy(policy),
+        format!("{{ {exists} || {replicate} --key-id {key} --policy \"$policy\"; }}"),
+        wait_for(region, key),
+        require_policy(policy_of(region, key)),
+    ]
+}
+
+fn target_of(region: &Region, alias: &str) -> Cli {
+    let command = Cli::new("kms describe-key --query KeyMetadata.KeyId --output text");
+    command.flag("region", region).flag("key-id", alias)
+}
+
+/// Returns the command that prints a key's policy. `key` is a word of the shell.
+pub(super) fn policy_of(region: &Region, key: &str) -> String {
+    let command = Cli::new("kms get-key-policy --policy-name default --query Policy --output text");
+    format!("{} --key-id {key}", command.flag("region", region))
 }
 
 /// A replica takes no grant while it is being created, and the CLI has no waiter for it.
@@ -182,13 +236,15 @@ impl Step {
         let command = Cli::new("kms create-alias")
             .flag("region", region)
             .flag("alias-name", name);
-        self.commands
-            .push(format!("{command} --target-key-id {word}"));
+        let target = target_of(region, name);
+        self.commands.push(format!(
+            "{{ [ \"$({target} 2>/dev/null)\" = {word} ] || {command} --target-key-id {word}; }}"
+        ));
         self.terraform += &alias_resource(region, name, expression).to_string();
     }
 }
 
-pub(super) fn alias_resource(region: &Region, name: &str, key: &str) -> Resource {
+fn alias_resource(region: &Region, name: &str, key: &str) -> Resource {
     Resource::new("aws_kms_alias", format!("{name} {region}"))
         .text("region", region)
         .text("name", name)

@@ -3,35 +3,70 @@
 use serde_json::Value;
 
 use super::{
-    Plan, Step,
-    syntax::{Cli, Resource},
+    EditedPolicy, Plan, Step, StepStage,
+    guard::{query_literal, replace_policy, require_policy, set_policy},
+    keys::policy_of,
+    syntax::{Cli, Resource, depending_on},
 };
-use crate::{account::IamName, document, judge::policies::Place};
+use crate::{
+    account::IamName,
+    document,
+    judge::policies::Place,
+    replicas::{access::AccessEffect, settings::ReplicaName},
+};
 
 /// These were not read, and another description would have Terraform replace a policy of IAM.
 const LEAVE_THE_REST: &str =
     "lifecycle {\n  ignore_changes = [description, tags]\n  prevent_destroy = true\n}";
 
+const KEY_POLICY: &str = "aws_kms_key_policy";
+
 impl Plan<'_> {
-    pub(super) fn policy(&self, place: &Place, edited: &Value, adds_deny: bool) -> Step {
-        let more = if adds_deny {
-            ", and to deny what the lost Region denies"
+    /// Makes a step that gives access fail until its keys have their new Denies.
+    pub(super) fn after_denies(&self, mut step: Step) -> Step {
+        // Another account cannot read a key's policy.
+        if step.stage <= StepStage::KeyPolicy
+            || step.commands.is_empty()
+            || step.other_account.is_some()
+        {
+            return step;
+        }
+        let mut checks = Vec::new();
+        let mut resources = Vec::new();
+        for (place, policy) in self.policies.iter().filter(|it| it.1.reasons.adds_deny) {
+            if let Place::Key(arn) = place
+                && self.exists(arn)
+                && let Some(own) = self.by_key.get(&arn.key)
+                && step
+                    .obstacles
+                    .iter()
+                    .any(|it| own.binary_search(it).is_ok())
+            {
+                let get = policy_of(&arn.region, &arn.key.to_string());
+                checks.push(set_policy(&acceptable(&policy.intended)));
+                checks.push(require_policy(get));
+                resources.push(Resource::new(KEY_POLICY, arn.key));
+            }
+        }
+        step.commands.splice(..0, checks);
+        step.terraform = depending_on(&step.terraform, &resources);
+        step
+    }
+
+    pub(super) fn policy(&self, edited: &EditedPolicy) -> Step {
+        let EditedPolicy {
+            read,
+            intended: edited,
+            reasons,
+        } = edited;
+        let place = &read.place;
+        let more = if reasons.adds_deny {
+            ", and nothing that the lost Region refuses"
         } else {
             ""
         };
         let summary = format!("Update {place} to allow these calls{more}.");
-        if let Place::Key(arn) = place
-            && self.new_replica(arn.key).is_some()
-        {
-            return Step {
-                summary: format!("{summary} The step that creates the replica does this."),
-                ..Step::default()
-            };
-        }
-        let statements = document::statements(edited)
-            .iter()
-            .filter_map(document::without_deleted);
-        let policy = &document::with_statements(edited, statements.collect());
+        let policy = &acceptable(edited);
         if let Place::Inline { owner, .. } = place
             && let Some(name) = IamName::of(owner).permission_set()
         {
@@ -50,20 +85,30 @@ impl Plan<'_> {
                 ..Step::default()
             };
         }
-        let (command, resource) = match place {
+        let (get, put, resource) = match place {
             Place::Key(arn) => (
-                self.on_key("kms put-key-policy --policy-name default", arn.key)
-                    .flag("policy", policy),
-                Resource::new("aws_kms_key_policy", arn.key)
+                policy_of(&arn.region, &arn.key.to_string()),
+                format!(
+                    "{} --policy",
+                    self.on_key("kms put-key-policy --policy-name default", arn.key)
+                ),
+                Resource::new(KEY_POLICY, arn.key)
                     .text("region", &arn.region)
                     .text("key_id", arn.key)
                     .document("policy", policy),
             ),
             Place::Endpoint { region, id } => (
-                Cli::new("ec2 modify-vpc-endpoint")
+                Cli::new("ec2 describe-vpc-endpoints --output text")
+                    .flag("query", "VpcEndpoints[0].PolicyDocument")
                     .flag("region", region)
-                    .flag("vpc-endpoint-id", id)
-                    .flag("policy-document", policy),
+                    .flag("vpc-endpoint-ids", id)
+                    .to_string(),
+                format!(
+                    "{} --policy-document",
+                    Cli::new("ec2 modify-vpc-endpoint")
+                        .flag("region", region)
+                        .flag("vpc-endpoint-id", id)
+                ),
                 Resource::new("aws_vpc_endpoint_policy", id)
                     .text("region", region)
                     .text("vpc_endpoint_id", id)
@@ -73,11 +118,22 @@ impl Plan<'_> {
             Place::Managed { arn } => managed(arn, policy),
             Place::Control { id, name, kind } => control(id, name, kind, policy),
         };
+        let command = replace_policy(get, &read.document, &version_first(policy), put);
         let is_regional = matches!(place, Place::Key(_) | Place::Endpoint { .. });
         Step {
             summary,
-            commands: vec![command.to_string()],
+            commands: vec![command],
             terraform: resource.to_string(),
+            access: match place {
+                Place::Key(arn) => {
+                    let key = ReplicaName {
+                        arn: arn.to_string(),
+                        region: arn.region.to_string(),
+                    };
+                    Some(AccessEffect::of_policy(&key, policy, &read.document))
+                }
+                _ => None,
+            },
             by_hand: caution(place).map(str::to_owned),
             only_before: self.needs_global_control_plane().filter(|_| !is_regional),
             ..Step::default()
@@ -108,6 +164,15 @@ impl Plan<'_> {
     }
 }
 
+/// AWS refuses a policy that names a principal which was deleted.
+fn acceptable(policy: &Value) -> Value {
+    let statements = document::statements(policy).iter();
+    document::with_statements(
+        policy,
+        statements.filter_map(document::without_deleted).collect(),
+    )
+}
+
 /// IAM refuses every change to a role that IAM Identity Center manages.
 fn permission_set(name: &str, policy: &Value) -> Step {
     Step {
@@ -124,28 +189,37 @@ fn permission_set(name: &str, policy: &Value) -> Step {
 
 fn caution(place: &Place) -> Option<&'static str> {
     match place {
-        Place::Control { .. } => Some(
-            "Do this in the management account. The change affects every account and service that \
-             the statement covers.",
-        ),
-        Place::Managed { .. } => {
-            Some("Check who else uses this policy. If it has five versions, delete one first.")
-        }
+        Place::Control { .. } => Some("Do this in the management account."),
+        Place::Managed { .. } => Some("If the policy has five versions, delete one first."),
         Place::Key(_) | Place::Inline { .. } | Place::Endpoint { .. } => None,
     }
 }
 
-fn inline(owner: &IamName<'_>, name: &str, policy: &Value) -> (Cli, Resource) {
+/// The commands that read and write a policy, and its resource. The new text follows the second.
+type PolicyCommands = (String, String, Resource);
+
+fn inline(owner: &IamName<'_>, name: &str, policy: &Value) -> PolicyCommands {
     // It becomes a part of the command, and so is not taken from the file as it is.
     let kind = ["user", "group"]
         .into_iter()
         .find(|kind| *kind == owner.kind)
         .unwrap_or("role");
+    let command =
+        |name: &str| Cli::new(&format!("iam {name}")).flag(&format!("{kind}-name"), owner.name);
+    let exists = command(&format!("list-{kind}-policies --output json")).flag(
+        "query",
+        format!("contains(PolicyNames || `[]`, {})", query_literal(name)),
+    );
+    let get = command(&format!(
+        "get-{kind}-policy --query PolicyDocument --output json"
+    ));
+    let put = command(&format!("put-{kind}-policy")).flag("policy-name", name);
     (
-        Cli::new(&format!("iam put-{kind}-policy"))
-            .flag(&format!("{kind}-name"), owner.name)
-            .flag("policy-name", name)
-            .flag("policy-document", version_first(policy)),
+        format!(
+            "{{ has=$({exists}) && if [ \"$has\" = true ]; then {}; else echo null; fi; }}",
+            get.flag("policy-name", name)
+        ),
+        format!("{put} --policy-document"),
         Resource::new(
             &format!("aws_iam_{kind}_policy"),
             format!("{} {name}", owner.name),
@@ -156,12 +230,19 @@ fn inline(owner: &IamName<'_>, name: &str, policy: &Value) -> (Cli, Resource) {
     )
 }
 
-fn managed(arn: &str, policy: &Value) -> (Cli, Resource) {
+fn managed(arn: &str, policy: &Value) -> PolicyCommands {
     let IamName { path, name, .. } = IamName::of(arn);
+    let command = |name| Cli::new(name).flag("policy-arn", arn);
     (
-        Cli::new("iam create-policy-version --set-as-default")
-            .flag("policy-arn", arn)
-            .flag("policy-document", version_first(policy)),
+        format!(
+            "{} --version-id \"$({})\"",
+            command("iam get-policy-version --query PolicyVersion.Document --output json"),
+            command("iam get-policy --query Policy.DefaultVersionId --output text")
+        ),
+        format!(
+            "{} --policy-document",
+            command("iam create-policy-version --set-as-default")
+        ),
         Resource::new("aws_iam_policy", name)
             .imported(arn)
             .text("name", name)
@@ -171,11 +252,11 @@ fn managed(arn: &str, policy: &Value) -> (Cli, Resource) {
     )
 }
 
-fn control(id: &str, name: &str, kind: &str, policy: &Value) -> (Cli, Resource) {
+fn control(id: &str, name: &str, kind: &str, policy: &Value) -> PolicyCommands {
+    let command = |name| Cli::new(name).flag("policy-id", id);
     (
-        Cli::new("organizations update-policy")
-            .flag("policy-id", id)
-            .flag("content", policy),
+        command("organizations describe-policy --query Policy.Content --output text").to_string(),
+        format!("{} --content", command("organizations update-policy")),
         Resource::new("aws_organizations_policy", id)
             .imported(id)
             .text("name", name)

@@ -8,7 +8,7 @@ use std::fmt::{self, Display};
 use super::{REVOCATION_WARNING, Step};
 
 const SCRIPT_HEAD: &str = "#!/bin/sh
-# Review before running. Each policy is overwritten with an edited copy of the version read.
+# Review before running. It needs python3, and stops at a policy that has changed since it was read.
 set -eu
 ";
 const TERRAFORM_HEAD: &str = r#"# Review before applying.
@@ -21,9 +21,11 @@ terraform {
 "#;
 
 pub fn script(steps: &[Step]) -> String {
-    let parts = steps
-        .iter()
-        .map(|step| format!("\n{}{}\n", heading(step), step.commands.join("\n")));
+    let parts = steps.iter().map(|step| {
+        // `set -e` ignores a failure within a list of commands.
+        let commands = step.commands.iter().map(|it| format!("{it} || exit\n"));
+        format!("\n{}{}", heading(step), String::from_iter(commands))
+    });
     SCRIPT_HEAD.to_owned() + &parts.collect::<String>()
 }
 
@@ -42,7 +44,12 @@ fn heading(step: &Step) -> String {
     let warning = step
         .may_undo_revocation
         .then(|| comment(REVOCATION_WARNING));
-    comment(&step.summary) + &warning.unwrap_or_default() + &by_hand.unwrap_or_default()
+    let access = step.access.as_ref().map(|effect| {
+        let text = effect.to_string();
+        String::from_iter(text.trim().lines().map(|line| comment(line.trim())))
+    });
+    let remarks = [access, warning, step.assumption.map(comment), by_hand];
+    comment(&step.summary) + &String::from_iter(remarks.into_iter().flatten())
 }
 
 pub(super) fn comment(text: &str) -> String {
@@ -147,6 +154,20 @@ impl Display for Resource {
             .flat_map(|text| text.lines())
             .try_for_each(|line| writeln!(f, "  {line}"))?;
         writeln!(f, "}}")
+    }
+}
+
+/// Makes Terraform apply the `earlier` resources before those in `text`.
+pub(super) fn depending_on(text: &str, earlier: &[Resource]) -> String {
+    // Only the first line of a resource ends so: a JSON string has no line break.
+    const OPENING: &str = "\" {\n";
+    let names = Vec::from_iter(earlier.iter().map(|it| format!("{}.{}", it.kind, it.name)));
+    match names.is_empty() {
+        true => text.to_owned(),
+        false => text.replace(
+            OPENING,
+            &format!("{OPENING}  depends_on = [{}]\n", names.join(", ")),
+        ),
     }
 }
 

@@ -2,11 +2,12 @@
 
 use crate::{
     callers::{CallerFailure, CallerFix, CallerForecast, IssuerGap, RequestCounts},
+    mend::Step,
     words::{counted, short_caller},
 };
 use kms_types::Region;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::risk::forecast::{Finding, Forecast, Risk};
 
@@ -16,7 +17,7 @@ const MAX_NAMED_CALLERS: usize = 3;
 /// How far the recent requests of a Region were replayed.
 #[derive(Debug, Default, Serialize)]
 pub struct CallerCheck {
-    /// Whether there were requests, and all were read and judged.
+    /// Whether all requests were read and judged.
     pub checked: bool,
     /// The requests by their result.
     pub requests: RequestCounts,
@@ -33,40 +34,17 @@ impl Forecast {
     pub fn add_callers(
         &mut self,
         lost: &Region,
-        mut replayed: CallerForecast,
+        replayed: CallerForecast,
         period: &str,
-        mut check: CallerCheck,
+        check: CallerCheck,
     ) {
-        let RequestCounts {
-            survive,
-            fail,
-            not_judged,
-            ..
-        } = replayed.counts;
-        if (survive, fail, not_judged) == (0, 0, 0) && check.gaps.is_empty() {
-            check.gaps.push(format!(
-                "the audit log has no use of a key in {period} that would still succeed"
-            ));
-        }
         self.callers = Some(CallerCheck {
-            checked: not_judged == 0 && check.gaps.is_empty(),
+            checked: replayed.counts.not_judged == 0 && check.gaps.is_empty(),
             requests: replayed.counts,
             not_judged: replayed.not_judged,
             ..check
         });
-        let replicating = self.findings.iter().filter(|it| is_replication(&it.fix));
-        let replicated = BTreeSet::from_iter(replicating.flat_map(|it| it.keys.clone()));
-        for CallerFix { step, failures, .. } in &mut replayed.fixes {
-            // An earlier finding has the same fix, and a second ReplicateKey would fail.
-            if let Some(command) = step.commands.first_mut().filter(|it| is_replication(it))
-                && let Some(CallerFailure { key, region, .. }) =
-                    failures.first().filter(|it| replicated.contains(&it.key))
-            {
-                *command = format!(
-                    "aws kms describe-key --region {region} --key-id {key} >/dev/null 2>&1 || {command}"
-                );
-            }
-        }
+        self.set_planned_fixes(replayed.wanted);
         self.findings.extend(
             replayed
                 .issuers
@@ -80,10 +58,50 @@ impl Forecast {
                 .map(|fix| caller_finding(fix, period)),
         );
     }
+
+    /// Takes the steps of each of [`Self::wanted`]. Keys whose fixes read alike share a finding.
+    fn set_planned_fixes(&mut self, planned: Vec<Vec<Step>>) {
+        let unplanned = Vec::from_iter(self.findings.extract_if(.., |it| !it.wanted.is_empty()));
+        let wanted = unplanned
+            .iter()
+            .flat_map(|finding| finding.wanted.iter().map(move |it| (finding, it)));
+        for ((finding, wanted), steps) in wanted.zip(planned) {
+            let account = wanted.key.account.to_string();
+            let fix = one_line(steps.iter(), &account);
+            let fix = fix.replace(&wanted.key.key.to_string(), "KEY");
+            if let Some(new) = self.finding(
+                finding.kind,
+                finding.precise_cause,
+                finding.problem.clone(),
+                fix,
+            ) {
+                new.keys.insert(wanted.key.key);
+                new.fix_account = Some(account);
+                new.access = steps.into_iter().find_map(|it| it.access);
+            }
+        }
+    }
 }
 
-fn is_replication(fix: &str) -> bool {
-    fix.starts_with("aws kms replicate-key")
+/// Returns the commands of some steps, and a comment with the rest.
+fn one_line<'a>(steps: impl Iterator<Item = &'a Step> + Clone, account: &str) -> String {
+    let commands = Vec::from_iter(
+        steps
+            .clone()
+            .flat_map(|it| &it.commands)
+            .map(String::as_str),
+    );
+    let place = (!commands.is_empty()).then(|| format!("In account {account}."));
+    let manual = steps.filter_map(|it| Some(format!("{} {}", it.summary, it.by_hand.as_ref()?)));
+    let remark = Vec::from_iter(place.into_iter().chain(manual)).join(" ");
+    // A name from a policy must not end the comment.
+    let line = format!(
+        "{} # {}",
+        commands.join(" && "),
+        remark.replace(char::is_control, " ")
+    );
+    // The word stands for a key's id in a fix. The shell reads the same text without it.
+    line.trim_start().replace("KEY", "K''EY")
 }
 
 /// Names the first of `callers`, and counts the rest.
@@ -117,29 +135,15 @@ fn caller_finding(fix: CallerFix, period: &str) -> Finding {
         "{} in {period}: {detail}",
         some_of(failures.iter().map(named))
     );
-    let remark = match (&step.by_hand, step.commands.is_empty()) {
-        (Some(how), true) => format!("{} {how}", step.summary),
-        (Some(how), false) => format!("In account {account}. {} {how}", step.summary),
-        (None, _) => format!("In account {account}."),
-    };
-    // A name from a policy must not end the comment.
-    let commands = format!(
-        "{} # {}",
-        step.commands.join(" && "),
-        remark.replace(char::is_control, " ")
-    );
+    let fix = one_line([&step].into_iter(), &account);
     let cause = first.map(|failure| failure.cause);
     Finding {
         keys: failures.iter().map(|failure| failure.key).collect(),
         may_undo_revocation: step.may_undo_revocation,
+        access: step.access,
         fix_account: Some(account),
         callers: failures,
-        ..Finding::new(
-            Risk::CallersFail,
-            cause,
-            problem,
-            commands.trim_start().to_owned(),
-        )
+        ..Finding::new(Risk::CallersFail, cause, problem, fix)
     }
 }
 

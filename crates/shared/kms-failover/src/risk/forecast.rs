@@ -1,7 +1,12 @@
 //! Predicts what fails if one Region is lost and the operator follows the manual.
 
-use crate::{Cause, callers::CallerFailure};
-use kms_types::{KeyId, Region};
+use crate::{
+    Cause,
+    callers::{CallerFailure, WantedChange},
+    mend::Change,
+    replicas::access::AccessEffect,
+};
+use kms_types::{KeyArn, KeyId, Region};
 use serde::{Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +17,7 @@ use crate::risk::{
 
 /// Even an idle Region writes a backup every minute.
 const MAX_BACKUP_AGE_MS: u64 = 5 * 60_000;
+const UNPLANNED: &str = "# `meridian status --if-lost` prints a fix if it can read the policies.";
 
 /// The consequences of losing one Region.
 #[derive(Debug, Default, Serialize)]
@@ -49,10 +55,15 @@ pub struct Finding {
     pub precise_cause: Option<Cause>,
     /// Whether the fix enables a key or restores access that may have been taken away on purpose.
     pub may_undo_revocation: bool,
+    /// Who gains and loses by the fix's change of a key policy.
+    pub access: Option<AccessEffect>,
     /// The account whose credentials the fix for a caller needs.
     pub fix_account: Option<String>,
     /// The recent requests that would fail.
     pub callers: Vec<CallerFailure>,
+    /// The changes that the planner has yet to check, and to turn into the fix.
+    #[serde(skip)]
+    pub(crate) wanted: Vec<WantedChange>,
 }
 
 impl Finding {
@@ -69,8 +80,10 @@ impl Finding {
             keys: BTreeSet::new(),
             precise_cause: cause,
             may_undo_revocation: cause.is_some_and(Cause::may_be_revocation),
+            access: None,
             fix_account: None,
             callers: Vec::new(),
+            wanted: Vec::new(),
         }
     }
 }
@@ -141,8 +154,34 @@ impl Forecast {
         fix: impl Into<String>,
         key: Option<KeyId>,
     ) {
-        let problem = problem.into();
-        let fix = fix.into();
+        if let Some(finding) = self.finding(kind, cause, problem.into(), fix.into()) {
+            finding.keys.extend(key);
+        }
+    }
+
+    /// Adds a finding whose fix the planner will write.
+    pub(crate) fn add_wanted(&mut self, kind: Risk, problem: String, wanted: WantedChange) {
+        if let Some(finding) = self.finding(kind, Some(wanted.cause), problem, UNPLANNED.into()) {
+            finding.keys.insert(wanted.key.key);
+            finding.wanted.push(wanted);
+        }
+    }
+
+    /// Returns the changes of the findings, in their order.
+    pub fn wanted(&self) -> Vec<WantedChange> {
+        self.findings
+            .iter()
+            .flat_map(|it| it.wanted.clone())
+            .collect()
+    }
+
+    pub(super) fn finding(
+        &mut self,
+        kind: Risk,
+        cause: Option<Cause>,
+        problem: String,
+        fix: String,
+    ) -> Option<&mut Finding> {
         let place = self
             .findings
             .binary_search_by(|it| (it.kind, &it.problem, &it.fix).cmp(&(kind, &problem, &fix)));
@@ -151,9 +190,7 @@ impl Forecast {
                 .insert(at, Finding::new(kind, cause, problem, fix));
             at
         });
-        if let Some(finding) = self.findings.get_mut(at) {
-            finding.keys.extend(key);
-        }
+        self.findings.get_mut(at)
     }
 
     /// Returns `true` if something would stop working.
@@ -368,16 +405,20 @@ impl<'a> Aftermath<'a> {
         }
         let best = replicas.iter().min().copied();
         if is_usable && best.is_none_or(|it| it.0 != KeyCondition::Usable) {
-            let (why, fix) = self.remedy(best, record);
-            self.forecast.add_caused(
+            self.add_replica(
                 Risk::KeysUnavailable,
-                best.and_then(cause),
-                format!("keys stop decrypting: {why}"),
-                fix,
-                Some(id),
+                "keys stop decrypting: ",
+                (id, own),
+                best,
             );
         } else if is_usable {
-            self.unusable_replicas(id, &replicas, record);
+            // Clients may fail over to another Region than the one whose replica works.
+            for replica in replicas.iter().filter(|it| it.0 != KeyCondition::Usable) {
+                let facts = self.survivors.get(replica.1);
+                if facts.is_some_and(|it| it.keys.contains_key(&id)) {
+                    self.add_replica(Risk::ReplicaUnusable, "", (id, own), Some(*replica));
+                }
+            }
         }
 
         if record.primary != *self.lost || own.condition == KeyCondition::PendingDeletion {
@@ -395,39 +436,12 @@ impl<'a> Aftermath<'a> {
             .any(|it| self.with_majority.contains(it.1))
         {
             let best = best.filter(|_| candidates.is_empty());
-            let (why, fix) = self.remedy(best, record);
-            self.forecast.add_caused(
+            self.add_replica(
                 Risk::KeysNotPromotable,
-                best.and_then(cause),
-                format!("keys cannot be promoted: {why}"),
-                fix,
-                Some(id),
+                "keys cannot be promoted: ",
+                (id, own),
+                best,
             );
-        }
-    }
-
-    /// Clients may fail over to another Region than the one whose replica works.
-    fn unusable_replicas(
-        &mut self,
-        id: KeyId,
-        replicas: &[(KeyCondition, &Region)],
-        record: &RecordSummary,
-    ) {
-        for replica in replicas.iter().filter(|it| it.0 != KeyCondition::Usable) {
-            if self
-                .survivors
-                .get(replica.1)
-                .is_some_and(|it| it.keys.contains_key(&id))
-            {
-                let (problem, fix) = self.remedy(Some(*replica), record);
-                self.forecast.add_caused(
-                    Risk::ReplicaUnusable,
-                    cause(*replica),
-                    problem,
-                    fix,
-                    Some(id),
-                );
-            }
         }
     }
 
@@ -442,40 +456,53 @@ impl<'a> Aftermath<'a> {
         replicas.collect()
     }
 
-    /// Returns the cause and the fix, given the replica that is closest to working.
-    fn remedy(
-        &self,
+    /// Adds a finding about the replica that is closest to working.
+    fn add_replica(
+        &mut self,
+        kind: Risk,
+        effect: &str,
+        (key, own): (KeyId, &KeyFacts),
         replica: Option<(KeyCondition, &Region)>,
-        record: &RecordSummary,
-    ) -> (String, String) {
+    ) {
         let Some((condition, region)) = replica else {
-            return ("too few Regions remain".into(), self.majority_fix());
+            let problem = format!("{effect}too few Regions remain");
+            return self
+                .forecast
+                .add(kind, problem, self.majority_fix(), Some(key));
         };
-        let aws = |command| format!("aws kms {command} --key-id KEY --region {region}");
-        let (why, fix) = match condition {
+        let enable = |state: &str| {
+            Ok(Change::Enable {
+                key,
+                state: state.into(),
+            })
+        };
+        let (why, remedy) = match condition {
             KeyCondition::Usable | KeyCondition::Creating => {
-                ("lacks material", "meridian rotation status".into())
+                ("lacks material", Err("meridian rotation status"))
             }
-            KeyCondition::Disabled => ("is disabled", aws("enable-key")),
-            KeyCondition::Stopped => ("is stopped", "meridian key resume KEY".into()),
-            KeyCondition::PendingDeletion => (
-                "is pending deletion",
-                format!("{} && {}", aws("cancel-key-deletion"), aws("enable-key")),
-            ),
-            KeyCondition::PendingImport => {
-                ("awaits an import", aws("import-key-material") + " ...")
-            }
-            KeyCondition::Unavailable => (
-                "is absent or evicted",
-                format!(
-                    "aws kms replicate-key --key-id KEY --replica-region {region} --region {0} \
-                    --policy \"$(aws kms get-key-policy --key-id KEY --region {0} \
-                    --query Policy --output text | sed s/:kms:{0}:/:kms:{region}:/g)\"",
-                    record.primary
-                ),
-            ),
+            KeyCondition::Disabled => ("is disabled", enable("Disabled")),
+            KeyCondition::Stopped => ("is stopped", Err("meridian key resume KEY")),
+            KeyCondition::PendingDeletion => ("is pending deletion", enable("PendingDeletion")),
+            KeyCondition::PendingImport => ("awaits an import", enable("PendingImport")),
+            KeyCondition::Unavailable => ("is absent or evicted", Ok(Change::Replica { key })),
         };
-        (format!("the replica in {region} {why}"), fix)
+        let problem = format!("{effect}the replica in {region} {why}");
+        match (remedy, cause(condition)) {
+            (Ok(change), Some(cause)) => {
+                let key = KeyArn {
+                    region: region.clone(),
+                    account: own.account,
+                    key,
+                };
+                self.forecast
+                    .add_wanted(kind, problem, WantedChange { key, cause, change });
+            }
+            (remedy, cause) => {
+                let fix = remedy.err().unwrap_or(UNPLANNED);
+                self.forecast
+                    .add_caused(kind, cause, problem, fix, Some(key));
+            }
+        }
     }
 
     /// A bound also ends the survivors' own keys, once their lease from a majority expires.
@@ -497,7 +524,7 @@ impl<'a> Aftermath<'a> {
     }
 }
 
-fn cause((condition, _): (KeyCondition, &Region)) -> Option<Cause> {
+fn cause(condition: KeyCondition) -> Option<Cause> {
     match condition {
         KeyCondition::Usable | KeyCondition::Creating => None,
         KeyCondition::Unavailable => Some(Cause::NoReplica),

@@ -11,7 +11,10 @@
 mod generate;
 mod judge;
 
-use meridian_drift::{KeyComparison, PlanOptions, SettingsByRegion, SyncPlan, access_beyond};
+use kms_failover::replicas::{
+    access::access_beyond, comparison::KeyComparison, settings::SettingsByRegion,
+};
+use meridian_drift::{PlanOptions, SyncPlan};
 use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
 use serde_json::{Value, json};
 use std::{cell::RefCell, collections::BTreeMap};

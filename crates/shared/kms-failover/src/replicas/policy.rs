@@ -5,7 +5,7 @@ pub(crate) mod scope;
 use serde_json::{Value, json};
 use std::slice;
 
-use crate::substitution::{CanonicalForm, CanonicalSet};
+use crate::replicas::substitution::{CanonicalForm, CanonicalSet};
 
 pub(crate) fn statements(policy: &Value) -> &[Value] {
     policy.get("Statement").map(as_list).unwrap_or_default()
@@ -31,7 +31,7 @@ pub(crate) fn elements(policy: &Value) -> Vec<Value> {
 }
 
 /// Returns the elements of a policy that have no counterpart in another. Each has its Region.
-pub(crate) fn uncovered((policy, region): (&Value, &str), other: (&Value, &str)) -> Vec<Value> {
+pub fn uncovered((policy, region): (&Value, &str), other: (&Value, &str)) -> Vec<Value> {
     let other = CanonicalSet::new(elements(other.0), other.1);
     let own = CanonicalSet::new(elements(policy), region);
     let mut elements = elements(policy);

@@ -5,14 +5,14 @@ use serde::Serialize;
 use serde_json::Value;
 use std::{collections::BTreeSet, fmt};
 
-use crate::{
+use crate::replicas::{
     grant_copy::{OriginalGrant, OriginalGrants},
     policy::{
         elements,
         scope::{ScopedStatement, effective_policy, policy_for, unmet_restrictions},
         uncovered,
     },
-    settings::{Grant, KeySettings, RegionalKey},
+    settings::{Grant, KeySettings, ReplicaName},
     substitution::{
         CanonicalForm, CanonicalSet, may_break_failover, may_tell_apart, translate,
         translate_policy,
@@ -22,7 +22,7 @@ use crate::{
 /// How a Region differs from the reference Region. Expected values have their Region substituted.
 #[derive(Clone, PartialEq, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub(crate) enum Difference {
+pub enum Difference {
     State {
         expected: String,
         actual: String,
@@ -68,7 +68,7 @@ pub(crate) enum Difference {
         #[serde(skip)]
         actual: Value,
         #[serde(skip)]
-        key: RegionalKey,
+        key: ReplicaName,
         /// Set if `expected` is a plain copy that must not be applied.
         #[serde(skip)]
         may_lock_out: bool,
@@ -77,7 +77,7 @@ pub(crate) enum Difference {
 
 /// Returns the differences in the order in which they are corrected. The policy is last, because
 /// the new one may not allow the other changes, and its lockout check must see the final tags.
-pub(crate) fn differences(
+pub fn differences(
     key_id: &str,
     source: &KeySettings,
     target: &KeySettings,
@@ -97,10 +97,7 @@ pub(crate) fn differences(
 }
 
 /// Returns the statements that may decide differently in the target, even after a sync.
-pub(crate) fn region_dependent_statements(
-    source: &KeySettings,
-    target: &KeySettings,
-) -> Vec<Value> {
+pub fn region_dependent_statements(source: &KeySettings, target: &KeySettings) -> Vec<Value> {
     let to = target.key.region.as_str();
     let from = source.key.region.as_str();
     let translated =
@@ -121,7 +118,7 @@ pub(crate) fn region_dependent_statements(
 }
 
 /// Returns whether policies without a difference may still decide differently.
-pub(crate) fn is_undecidable(source: &KeySettings, target: &KeySettings) -> bool {
+pub fn is_undecidable(source: &KeySettings, target: &KeySettings) -> bool {
     let mut active = [source, target]
         .into_iter()
         .flat_map(|it| elements(&effective_policy(&it.policy, &it.key.region)));
@@ -270,7 +267,7 @@ fn key_policy(source: &KeySettings, target: &KeySettings) -> Option<Difference> 
 }
 
 impl Difference {
-    pub(crate) fn is_copy_of_revoked_grant(&self) -> bool {
+    pub fn is_copy_of_revoked_grant(&self) -> bool {
         matches!(
             self,
             Self::ExtraGrant {

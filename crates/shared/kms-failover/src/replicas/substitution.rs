@@ -4,12 +4,16 @@
 //! service that calls KMS with its resource. Encryption contexts, tags and the caller's attributes
 //! are the same in every Region, whatever Region their values mention.
 
+use kms_policy::{ConditionTest, Policy, PolicyKind};
 use kms_types::{GrantOperation, Region};
 use serde_json::Value;
 use std::{collections::BTreeSet, ops::Range};
 use wildmatch::WildMatch;
 
-use crate::policy::{as_list, conditions, statements_mut};
+use crate::{
+    document::{inputs, policy_with_conditions},
+    replicas::policy::{as_list, statements_mut},
+};
 
 /// Stands for a document's own Region in its canonical form.
 const OWN_REGION: &str = "\0";
@@ -116,6 +120,11 @@ impl CanonicalSet {
     }
 }
 
+/// Returns `true` if a request has other values for this condition key in each Region.
+pub(crate) fn is_regional_key(key: &str) -> bool {
+    REGIONAL_CONDITION_KEYS.contains(&key.to_lowercase().as_str())
+}
+
 /// Replaces one Region with another in a statement or the terms of a grant.
 pub(crate) fn translate(element: &Value, from: &str, to: &str) -> Value {
     rewrite(element, |values, _| {
@@ -162,38 +171,45 @@ pub(crate) fn may_break_failover(body: &Value, regions: [&str; 2]) -> bool {
 }
 
 fn depends_on_key_type(body: &Value) -> bool {
-    conditions(body).any(|(key, _)| key.eq_ignore_ascii_case("kms:MultiRegionKeyType"))
-        || body
-            .to_string()
-            .to_lowercase()
-            .contains("${kms:multiregionkeytype")
+    may_test(body, |test| {
+        inputs(test).any(|key| key == "kms:multiregionkeytype")
+    })
+}
+
+/// Returns `false` only if the engine reads the statement's conditions, and none is wanted.
+fn may_test(statement: &Value, is_wanted: impl Fn(ConditionTest<'_>) -> bool) -> bool {
+    statement.get("Condition").is_some_and(|block| {
+        policy_with_conditions("2012-10-17", block).is_none_or(|it| it.tests(0).any(is_wanted))
+    })
 }
 
 /// Returns whether a new Deny may lock clients out of only one replica, or could not be taken back
 /// there.
 pub(crate) fn may_lock_out(deny: &Value, regions: [&str; 2]) -> bool {
-    may_break_failover(deny, regions) || depends_on_key_type(deny) && covers(deny, "PutKeyPolicy")
+    may_break_failover(deny, regions)
+        || depends_on_key_type(deny) && covers(deny, &["PutKeyPolicy"])
 }
 
 /// Clients and AWS services can work with a grant alone, so its operations are those that they
 /// need.
 fn covers_client_action(statement: &Value) -> bool {
-    GrantOperation::ALL
-        .iter()
-        .any(|operation| covers(statement, operation.as_str()))
+    let operations = GrantOperation::ALL.iter().map(|it| it.as_str());
+    covers(statement, &Vec::from_iter(operations))
 }
 
-/// The statement must be normalized, which puts its actions in lower case.
-fn covers(statement: &Value, operation: &str) -> bool {
-    let action = format!("kms:{operation}").to_lowercase();
-    let is_in = |patterns: &Value| {
-        let mut patterns = as_list(patterns).iter().filter_map(Value::as_str);
-        patterns.any(|pattern| WildMatch::new(pattern).matches(&action))
+/// Returns `false` only if the statement is about none of the operations.
+fn covers(statement: &Value, operations: &[&str]) -> bool {
+    let mut actions = statement.as_object().cloned().unwrap_or_default();
+    actions.retain(|name, _| matches!(name.as_str(), "Effect" | "Action" | "NotAction"));
+    let has_none = actions.len() < 2;
+    actions.insert("Resource".into(), "*".into());
+    let document = serde_json::json!({ "Statement": actions }).to_string();
+    let Ok(policy) = Policy::parse(PolicyKind::Identity, &document) else {
+        return !has_none;
     };
-    match statement.get("NotAction") {
-        Some(excepted) => !is_in(excepted),
-        None => statement.get("Action").is_some_and(is_in),
-    }
+    operations
+        .iter()
+        .any(|it| policy.covers_action(0, &format!("kms:{it}")))
 }
 
 fn may_depend_on_region(body: &Value, regions: [&str; 2]) -> bool {
@@ -216,13 +232,10 @@ fn may_depend_on_region(body: &Value, regions: [&str; 2]) -> bool {
         values.into_iter().map(|it| it.0).collect()
     });
     let region_key = "aws:requestedregion";
-    let text = rest.to_string().to_lowercase();
     has_pattern
-        || conditions(body).any(|(key, _)| key.eq_ignore_ascii_case(region_key))
-        || REGIONAL_CONDITION_KEYS
-            .iter()
-            .chain([&region_key])
-            .any(|key| text.contains(&format!("${{{key}")))
+        || may_test(&rest, |test| {
+            inputs(test).any(|key| key == region_key) || test.variables().any(is_regional_key)
+        })
 }
 
 /// Returns what is left of patterns such as `s3.us-*.amazonaws.com` and `*east*` before and after
@@ -298,8 +311,8 @@ fn rewrite(element: &Value, mut replace: impl FnMut(&[String], bool) -> Vec<Stri
     let operators = element.get_mut("Condition").and_then(Value::as_object_mut);
     for (operator, keys) in operators.into_iter().flatten() {
         for (key, list) in keys.as_object_mut().into_iter().flatten() {
-            if REGIONAL_CONDITION_KEYS.contains(&key.to_lowercase().as_str()) {
-                visit(list, crate::policy::is_negated(operator));
+            if is_regional_key(key) {
+                visit(list, crate::replicas::policy::is_negated(operator));
             }
         }
     }

@@ -3,12 +3,10 @@
 
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
-use wildmatch::WildMatch;
 
-use crate::{
+use crate::replicas::{
     policy::{
-        applies_within, as_list, is_at_most, is_negated, may_overlap, normalize, statements,
-        statements_mut,
+        applies_within, as_list, is_at_most, may_overlap, normalize, statements, statements_mut,
     },
     settings::KeySettings,
     substitution::{may_lock_out, may_tell_apart, translate_policy},
@@ -187,7 +185,7 @@ fn take_scope(statement: &mut Value, region: &str) -> (Vec<(String, String, Valu
     let mut is_active = true;
     edit_conditions(statement, |conditions| {
         conditions.retain(|(operator, key, values)| {
-            let result = evaluate(operator, key, &normalize(key, values), region);
+            let result = crate::document::holds_in(region, operator, key, values);
             is_active &= result != Some(false);
             scope.extend(result.map(|_| (operator.clone(), key.clone(), values.clone())));
             result.is_none()
@@ -205,29 +203,6 @@ fn active(policy: &Value, replica: &KeySettings) -> Vec<Value> {
 
 fn is_deny(statement: &Value) -> bool {
     statement.get("Effect").is_some_and(|it| it == "Deny")
-}
-
-/// Returns `None` if the result may depend on the request.
-fn evaluate(operator: &str, key: &str, values: &Value, actual: &str) -> Option<bool> {
-    if !key.eq_ignore_ascii_case("aws:RequestedRegion") {
-        return None;
-    }
-    // The key always has exactly one value, so set qualifiers and IfExists change nothing.
-    let test = operator.rsplit(':').next()?.trim_end_matches("IfExists");
-    let mut is_matched = false;
-    for value in as_list(values) {
-        let value = value.as_str().filter(|it| !it.contains("${"))?;
-        is_matched |= match test {
-            "StringEquals" | "StringNotEquals" => value == actual,
-            "StringEqualsIgnoreCase" | "StringNotEqualsIgnoreCase" => {
-                value.eq_ignore_ascii_case(actual)
-            }
-            "StringLike" | "StringNotLike" => WildMatch::new(value).matches(actual),
-            "Null" => value.eq_ignore_ascii_case("false"),
-            _ => return None,
-        };
-    }
-    Some(is_matched != is_negated(test))
 }
 
 /// Edits a Condition block as a list of operators, keys and values, and leaves no empty block.

@@ -7,7 +7,7 @@ use serde::Serialize;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
-use crate::{
+use crate::replicas::{
     settings::{Grant, SettingsByRegion},
     substitution::{CanonicalForm, CanonicalSet},
 };
@@ -18,7 +18,7 @@ const MAX_NAME_CHARS: usize = 256;
 /// What has become of the grant that another was copied from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum OriginalGrant {
+pub enum OriginalGrant {
     Exists,
     /// Its Region could not be read.
     Unknown,
@@ -27,10 +27,10 @@ pub(crate) enum OriginalGrant {
 }
 
 /// The grants of each Region that are not copies.
-pub(crate) struct OriginalGrants<'a>(BTreeMap<&'a str, Option<CanonicalSet>>);
+pub struct OriginalGrants<'a>(BTreeMap<&'a str, Option<CanonicalSet>>);
 
 impl<'a> OriginalGrants<'a> {
-    pub(crate) fn new(regions: &'a SettingsByRegion) -> Self {
+    pub fn new(regions: &'a SettingsByRegion) -> Self {
         let mut originals = BTreeMap::new();
         for (region, settings) in regions {
             // A copy from a Region that no longer has the key takes the place of its original.
@@ -49,7 +49,7 @@ impl<'a> OriginalGrants<'a> {
     }
 
     /// Returns `None` unless the grant in `region` is a copy.
-    pub(crate) fn of(&self, grant: &Grant, region: &str) -> Option<OriginalGrant> {
+    pub fn of(&self, grant: &Grant, region: &str) -> Option<OriginalGrant> {
         Some(match self.0.get(origin(grant, region)?)? {
             None => OriginalGrant::Unknown,
             Some(grants) if grants.contains(&CanonicalForm::new(&grant.terms(), region)) => {
@@ -60,7 +60,7 @@ impl<'a> OriginalGrants<'a> {
     }
 
     /// A copy of a copy keeps its name, so that it ends with the first original.
-    pub(crate) fn name_of_copy(&self, grant: &Grant, region: &str) -> String {
+    pub fn name_of_copy(&self, grant: &Grant, region: &str) -> String {
         if self.of(grant, region).is_some() {
             return grant.name.clone();
         }
@@ -72,7 +72,7 @@ impl<'a> OriginalGrants<'a> {
 
 /// Returns the Region that a grant was copied from. The digest excludes a grant with other terms
 /// that merely reuses a copy's name.
-pub(crate) fn origin<'a>(grant: &'a Grant, region: &str) -> Option<&'a str> {
+pub fn origin<'a>(grant: &'a Grant, region: &str) -> Option<&'a str> {
     let (origin, claimed) = grant.name.rsplit_once(MARK)?.1.split_once(':')?;
     (origin != region && claimed == digest(grant, region)).then_some(origin)
 }

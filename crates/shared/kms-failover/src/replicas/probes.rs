@@ -7,16 +7,14 @@ use kms_policy::{
     Caller, Context, Guarded, NoGrants, Permissions, Policy, PolicyKind, PrincipalPattern, Request,
     Target, evaluate,
 };
-use kms_types::{
-    AccountId, KeyStates, Operation, Principal, RoleSession, ServicePrincipal, UserPrincipal,
-};
+use kms_types::{AccountId, Principal, RoleSession, ServicePrincipal, UserPrincipal};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
+use crate::replicas::{
     access::AffectedCaller,
     policy::{conditions, elements},
-    settings::RegionalKey,
+    settings::ReplicaName,
 };
 
 const MAX_CALLERS: usize = 64;
@@ -28,7 +26,7 @@ type ConditionValues = BTreeMap<String, Value>;
 
 /// Returns `None` if the evaluator does not understand a policy.
 pub(crate) fn newly_allowed(
-    key: &RegionalKey,
+    key: &ReplicaName,
     new: &Value,
     old: &Value,
 ) -> Option<Vec<AffectedCaller>> {
@@ -43,7 +41,7 @@ pub(crate) fn newly_allowed(
         .chain([&PrincipalPattern::Account(owner)])
         .filter_map(|pattern| representative(pattern, owner))
         .collect();
-    let all_actions = key_actions();
+    let all_actions = &*crate::judge::ACTIONS;
     let mut found = Vec::new();
     for (name, principal) in callers.into_iter().take(MAX_CALLERS) {
         let mut caller = Caller::bare(principal);
@@ -88,16 +86,6 @@ pub(crate) fn newly_allowed(
         }
     }
     Some(found)
-}
-
-fn key_actions() -> Vec<&'static str> {
-    let on_keys = Operation::ALL
-        .iter()
-        .filter(|it| !matches!(it.key_states(), KeyStates::NoKey));
-    on_keys
-        .map(|it| it.permission())
-        .chain(["kms:ReEncryptTo"])
-        .collect()
 }
 
 /// Returns no values, and then those of each statement, starting with the changed statements.

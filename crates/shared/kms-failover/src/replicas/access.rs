@@ -5,25 +5,26 @@ use serde::Serialize;
 use serde_json::Value;
 use std::{collections::BTreeMap, fmt};
 
-use crate::{
+use crate::replicas::{
     difference::Difference,
     policy::{as_list, is_at_most, scope::effective_policy, uncovered},
     probes::newly_allowed,
-    settings::RegionalKey,
+    settings::ReplicaName,
     substitution::translate_policy,
 };
 
-#[derive(PartialEq, Serialize)]
-pub(crate) struct AccessEffect {
-    pub(crate) widens: AccessVerdict,
-    narrows: AccessVerdict,
-    gains: Vec<AffectedCaller>,
-    losses: Vec<AffectedCaller>,
+/// Who gains and who loses by a change.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct AccessEffect {
+    pub widens: AccessVerdict,
+    pub narrows: AccessVerdict,
+    pub gains: Vec<AffectedCaller>,
+    pub losses: Vec<AffectedCaller>,
 }
 
-#[derive(Clone, Copy, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum AccessVerdict {
+pub enum AccessVerdict {
     /// There is an example.
     Yes,
     /// There is a proof.
@@ -31,19 +32,19 @@ pub(crate) enum AccessVerdict {
     Unknown,
 }
 
-#[derive(PartialEq, Serialize)]
-pub(crate) struct AffectedCaller {
-    pub(crate) principal: String,
-    pub(crate) actions: Vec<String>,
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct AffectedCaller {
+    pub principal: String,
+    pub actions: Vec<String>,
     /// The condition keys of an example request, or the constraints of a grant.
-    pub(crate) when: BTreeMap<String, Value>,
+    pub when: BTreeMap<String, Value>,
     /// The example holds if the caller's IAM policies allow the actions.
-    pub(crate) needs_iam: bool,
+    pub needs_iam: bool,
 }
 
 impl AccessEffect {
     /// Returns the effect of removing one of a Region's differences.
-    pub(crate) fn of(difference: &Difference, all: &[Difference]) -> Self {
+    pub fn of(difference: &Difference, all: &[Difference]) -> Self {
         // `None` means that there is provably nobody.
         let (gains, losses) = match difference {
             Difference::MissingGrant { terms, .. } if all.iter().any(|it| narrows(terms, it)) => {
@@ -56,16 +57,22 @@ impl AccessEffect {
                 actual,
                 key,
                 ..
-            } => {
-                let examples = |new, old| {
-                    (!is_at_most(new, old))
-                        .then(|| newly_allowed(key, new, old).unwrap_or_default())
-                };
-                (examples(expected, actual), examples(actual, expected))
-            }
+            } => return Self::of_policy(key, expected, actual),
             // IAM policies can test tags and aliases, and the KMS API does not show them.
             _ => (Some(Vec::new()), Some(Vec::new())),
         };
+        Self::new(gains, losses)
+    }
+
+    /// Returns the effect of replacing a key's policy, over all actions.
+    pub fn of_policy(key: &ReplicaName, new: &Value, old: &Value) -> Self {
+        let examples = |new, old| {
+            (!is_at_most(new, old)).then(|| newly_allowed(key, new, old).unwrap_or_default())
+        };
+        Self::new(examples(new, old), examples(old, new))
+    }
+
+    fn new(gains: Option<Vec<AffectedCaller>>, losses: Option<Vec<AffectedCaller>>) -> Self {
         let verdict = |examples: &Option<Vec<_>>| match examples.as_deref() {
             None => AccessVerdict::No,
             Some([]) => AccessVerdict::Unknown,
@@ -96,7 +103,7 @@ pub fn access_beyond(arn: &str, own: (&str, &str), other: (&str, &str)) -> Optio
     if is_same && own.1 != other.1 || is_at_most(&actual, &expected) {
         return None;
     }
-    let key = RegionalKey {
+    let key = ReplicaName {
         arn: arn.to_owned(),
         region: own.1.to_owned(),
     };
