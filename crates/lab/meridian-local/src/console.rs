@@ -223,16 +223,12 @@ fn refused(error: Error) -> Refused {
 
 fn request(question: shown::Question) -> messages::ExplainRequest {
     let pair = |(key, value)| messages::ConditionValue { key, value };
-    let suppose = |document| messages::SupposedPolicy {
-        kind: "key".into(),
-        document,
-    };
     messages::ExplainRequest {
         principal: question.principal,
         action: question.action,
         key: question.key,
         context: question.context.into_iter().map(pair).collect(),
-        suppose: question.key_policy.into_iter().map(suppose).collect(),
+        suppose: Vec::new(),
     }
 }
 

@@ -2,6 +2,7 @@
 //! says. A form posts to the page that shows what came of it.
 
 use futures::future::BoxFuture;
+use kms_failover::replicas::settings::ReplicaName;
 use kms_types::Region;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
@@ -22,7 +23,7 @@ use crate::{
         map, policy,
     },
     policy_text,
-    questions::{self, Denial, Subject, region_of},
+    questions::{self, Denial, region_of},
     watch::{Now, Watch, data_regions},
 };
 
@@ -235,21 +236,20 @@ impl Answers {
                 }));
             }
         };
-        let wanted = query.get("who").zip(query.get("what"));
-        let text = match (form.get("Policy"), wanted) {
+        let action = query.get("what").filter(|it| questions::is_about_key(it));
+        let text = match (form.get("Policy"), query.get("who").zip(action)) {
             (Some(typed), _) => typed.to_owned(),
-            (None, Some((who, what))) => policy_text::allowing(&in_force, who, what),
-            (None, None) => in_force,
+            (None, Some((who, action))) => {
+                let principal = questions::principal(caller, region, who).await;
+                policy_text::allowing(&in_force, &principal, action)
+            }
+            (None, None) => in_force.clone(),
         };
-        let subject = Subject {
-            region,
-            arn: &place.arn,
-            account: &place.account,
-            usage: &place.key_usage,
+        let replica = ReplicaName {
+            arn: place.arn.clone(),
+            region: region.to_string(),
         };
-        let deployment = self.watch.deployment.as_ref();
-        let effects =
-            questions::effects(deployment, caller, subject, &text, query.get("who")).await;
+        let effects = questions::effect(&replica, &text, &in_force);
         Some(policy::page(&policy::Shown {
             key,
             region,
@@ -261,18 +261,19 @@ impl Answers {
     async fn access(&self, now: &Now, query: &Form) -> Page {
         let said = query.get("said").unwrap_or_default();
         let denial = Denial::read(said);
+        let needs_key = |it: &Denial| it.key.is_none() && questions::is_about_key(&it.action);
         let trouble = match (&denial, said) {
             (_, "") => None,
             (None, _) => Some(
                 "That text contains no denial. Expected: `User: … is not authorized to perform: \
                  …`.",
             ),
-            (Some(denial), _) if denial.key.is_none() && query.get("key").is_none() => {
+            (Some(denial), _) if needs_key(denial) && query.get("key").is_none() => {
                 Some("The error does not name the key. Select it, or enter it in the form below.")
             }
             _ => None,
         };
-        let names_no_key = denial.as_ref().is_some_and(|denial| denial.key.is_none());
+        let names_no_key = denial.as_ref().is_some_and(needs_key);
         let which = match names_no_key && trouble.is_some() {
             true => own_keys(now),
             false => Vec::new(),
@@ -285,7 +286,6 @@ impl Answers {
             action: own("what", denial.action),
             key: (!key.is_empty()).then_some(key),
             context: pairs(query.get("context").unwrap_or_default()),
-            key_policy: None,
         };
         let regions = data_regions(&now.view);
         let named = query.get("in").and_then(|name| name.parse().ok());
@@ -360,7 +360,11 @@ fn place<'a>(
 /// The keys that people made, by name and ARN.
 fn own_keys(now: &Now) -> Vec<(String, String)> {
     let keys = now.keys.search("").into_iter().filter(|key| !key.is_ours());
-    let named = keys.filter_map(|key| Some((key.name().to_owned(), key.main()?.1.arn.clone())));
+    // The message does not name its Region either, and each replica has its own policy.
+    let named = keys.flat_map(|key| {
+        let places = key.places.iter();
+        places.map(|(region, place)| (format!("{} in {region}", key.name()), place.arn.clone()))
+    });
     named.take(MOST_KEYS).collect()
 }
 

@@ -112,17 +112,24 @@ impl Caller {
             .await
     }
 
-    /// The ARNs of the account's users or roles: `ListUsers`, `ListRoles`.
-    pub(crate) async fn identities(
-        &self,
-        region: &Region,
-        action: &str,
-    ) -> Result<Vec<String>, Refusal> {
+    /// Returns the names of the account's first users.
+    pub(crate) async fn user_names(&self, region: &Region) -> Result<Vec<String>, Refusal> {
         let input = json!({ "MaxItems": "100" });
-        let page = self.call(&IAM, region, action, input, PATIENCE).await?;
-        let list = page.get(action.trim_start_matches("List"));
-        let members = list.and_then(Value::as_array).into_iter().flatten();
-        Ok(members.map(|member| text(member, "/Arn")).collect())
+        let page = self
+            .call(&IAM, region, "ListUsers", input, PATIENCE)
+            .await?;
+        let users = page
+            .get("Users")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten();
+        Ok(users.map(|user| text(user, "/UserName")).collect())
+    }
+
+    pub(crate) async fn role_arn(&self, region: &Region, name: &str) -> Result<String, Refusal> {
+        let input = json!({ "RoleName": name });
+        let role = self.call(&IAM, region, "GetRole", input, PATIENCE).await?;
+        Ok(text(&role, "/Role/Arn"))
     }
 
     /// The text of an identity policy, by the name that an explanation gives it.

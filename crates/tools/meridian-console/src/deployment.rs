@@ -145,8 +145,6 @@ pub struct Question {
     pub key: Option<String>,
     /// Condition keys of the request.
     pub context: Vec<(String, String)>,
-    /// A key policy to suppose in the place of the one in force.
-    pub key_policy: Option<String>,
 }
 
 /// What decides a call.

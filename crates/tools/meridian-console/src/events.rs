@@ -67,11 +67,9 @@ pub(crate) async fn of_key(caller: &Caller, region: &Region, arn: &str) -> Resul
 /// and beside the heartbeat of this page, the last few hundred calls are a matter of seconds.
 pub(crate) async fn denied(caller: &Caller, region: &Region) -> Result<Search, Refusal> {
     let mut found = find(caller, region, &Value::Null, Event::is_denied).await?;
-    let users = caller.identities(region, "ListUsers").await;
     // These further searches matter only if the first was cut off, which its result says.
-    let users = users.unwrap_or_default();
-    let names = users.iter().filter_map(|arn| arn.rsplit('/').next());
-    let asked = names.take(MOST_USERS).map(async |name| {
+    let names = caller.user_names(region).await.unwrap_or_default();
+    let asked = names.iter().take(MOST_USERS).map(async |name| {
         let attribute = json!([{ "AttributeKey": "Username", "AttributeValue": name }]);
         find(caller, region, &attribute, Event::is_denied).await
     });

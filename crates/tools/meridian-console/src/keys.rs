@@ -40,8 +40,6 @@ pub(crate) struct Key {
 pub(crate) struct Place {
     pub(crate) key_id: String,
     pub(crate) arn: String,
-    #[serde(rename = "AWSAccountId")]
-    pub(crate) account: String,
     pub(crate) description: String,
     pub(crate) key_state: String,
     pub(crate) key_spec: String,
@@ -456,7 +454,7 @@ mod tests {
             "MultiRegionKeyType": "PRIMARY",
             "PrimaryKey": { "Region": "us-east-1", "Arn": "a" },
             "ReplicaKeys": replicas.iter().map(copy).collect::<Vec<_>>(),
-        }, "KeyId": id, "Arn": "a", "KeyState": "Enabled", "AWSAccountId": "0" });
+        }, "KeyId": id, "Arn": "a", "KeyState": "Enabled" });
         let single = json!({ "KeyId": id, "Arn": "a", "KeyState": "Enabled", "CreationDate": 1.5 });
         let metadata = if replicas.is_empty() { single } else { shared };
         read_place(&json!({ "KeyMetadata": metadata })).unwrap()

@@ -1,7 +1,8 @@
 //! Policy documents as text that people edit: indented, with their members in the order in which
 //! they were written.
 
-use serde_json::Value;
+use kms_failover::document;
+use serde_json::{Value, json};
 
 /// A statement's members in the order in which everybody writes them.
 const MEMBERS: [&str; 8] = [
@@ -95,22 +96,22 @@ pub(crate) fn statement(document: &str, index: usize) -> Option<String> {
 }
 
 /// The document with one more statement, which lets a caller do something.
-pub(crate) fn allowing(document: &str, who: &str, action: &str) -> String {
-    let text = indented(document);
-    let allow = serde_json::json!(action);
-    let who = serde_json::json!({ "AWS": who });
-    let statement = format!(
-        "{{\"Effect\":\"Allow\",\"Principal\":{who},\"Action\":{allow},\"Resource\":\"*\"}}"
-    );
-    // Statements are a list, and mostly the last member.
-    let end = text.trim_end().strip_suffix('}').map(str::trim_end);
-    match end.and_then(|end| end.strip_suffix(']')).map(str::trim_end) {
-        Some(begin) => {
-            let comma = if begin.ends_with('[') { "" } else { "," };
-            indented(&format!("{begin}{comma}{statement}]}}"))
-        }
-        None => text,
+pub(crate) fn allowing(text: &str, principal: &Value, action: &str) -> String {
+    let Ok(policy) = serde_json::from_str(text) else {
+        return text.to_owned();
+    };
+    let mut allow =
+        json!({ "Effect": "Allow", "Principal": principal, "Action": action, "Resource": "*" });
+    // As a principal, the root's ARN stands for the whole account.
+    let arn = principal.get("AWS").and_then(Value::as_str);
+    if let Some(root) = arn.filter(|it| it.ends_with(":root")) {
+        document::set_conditions(
+            &mut allow,
+            json!({ "ArnEquals": { "aws:PrincipalArn": root } }),
+        );
     }
+    let statements = [document::statements(&policy), &[allow]].concat();
+    indented(&document::with_statements(&policy, statements).to_string())
 }
 
 #[cfg(test)]
@@ -131,10 +132,20 @@ mod tests {
 
     #[test]
     fn a_statement_is_added_behind_the_others() {
-        let more = allowing(POLICY, "arn:aws:iam::1:user/ann", "kms:Decrypt");
+        let more = allowing(
+            POLICY,
+            &json!({ "AWS": "arn:aws:iam::1:user/ann" }),
+            "kms:Decrypt",
+        );
         let value: Value = serde_json::from_str(&more).unwrap();
         assert_eq!(value["Statement"][1]["Action"], "kms:Decrypt");
         assert!(statement(&more, 1).unwrap().contains("user/ann"));
-        assert!(statement(&more, 2).is_none());
+        assert!(statement(&more, 2).is_none() && !more.contains("Condition"));
+        let of_root = allowing(
+            POLICY,
+            &json!({ "AWS": "arn:aws:iam::1:root" }),
+            "kms:Decrypt",
+        );
+        assert!(statement(&of_root, 1).unwrap().contains("aws:PrincipalArn"));
     }
 }

@@ -1,17 +1,22 @@
 //! From "Decrypt was denied" in a log to the statement that did it; and what a policy would change
 //! before it is put.
 
+use kms_failover::{
+    account::IamName,
+    judge::ACTIONS,
+    replicas::{access::AccessEffect, settings::ReplicaName},
+};
+use kms_policy::{Policy, PolicyKind};
 use kms_types::Region;
+use serde_json::{Value, json};
+use std::fmt::Display;
 
 use crate::{
     caller::Caller,
-    deployment::{Deployment, Explanation, Question, Refused},
+    deployment::{Explanation, Refused},
     details,
     policy_text::statement,
 };
-
-/// Callers that a policy is tried on.
-const MOST_CALLERS: usize = 16;
 
 /// What a refusal says of itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,136 +51,46 @@ pub(crate) fn region_of(arn: &str) -> Option<Region> {
     arn.split(':').nth(3)?.parse().ok()
 }
 
-/// Whether each caller may do each thing: now, and under a policy that is proposed.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Effects {
-    pub(crate) actions: Vec<&'static str>,
-    pub(crate) rows: Vec<(String, Vec<Effect>)>,
-    /// Why some of the account's users and roles have no row.
-    pub(crate) omitted: Option<String>,
-}
-
-/// One caller and one action.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Effect {
-    pub(crate) before: bool,
-    pub(crate) after: bool,
-}
-
-impl Effects {
-    /// What changes, a sentence each.
-    pub(crate) fn changes(&self) -> Vec<String> {
-        let rows = self.rows.iter();
-        rows.flat_map(|(who, effects)| {
-            let with = |wanted: Effect| -> Vec<&str> {
-                let cells = effects.iter().zip(&self.actions);
-                let cells = cells.filter(|(effect, _)| **effect == wanted);
-                cells.map(|(_, action)| *action).collect()
-            };
-            let gains = with(Effect {
-                before: false,
-                after: true,
-            });
-            let loses = with(Effect {
-                before: true,
-                after: false,
-            });
-            let name = crate::pages::layout::short_name(who).to_owned();
-            let gains = (!gains.is_empty()).then(|| format!("{name} gains {}", gains.join(", ")));
-            let loses = (!loses.is_empty()).then(|| format!("{name} loses {}", loses.join(", ")));
-            gains.into_iter().chain(loses)
-        })
-        .collect()
-    }
-}
-
-/// What callers would do with a key of this usage.
-fn actions(usage: &str) -> Vec<&'static str> {
-    let use_it: &[&str] = match usage {
-        "SIGN_VERIFY" => &["Sign", "Verify"],
-        "GENERATE_VERIFY_MAC" => &["GenerateMac", "VerifyMac"],
-        "KEY_AGREEMENT" => &["DeriveSharedSecret", "GetPublicKey"],
-        _ => &["Encrypt", "Decrypt", "GenerateDataKey"],
+/// Returns who gains and loses if a key's policy changes from `old` to `new`.
+pub(crate) fn effect(key: &ReplicaName, new: &str, old: &str) -> Result<AccessEffect, Refused> {
+    let parse = |text: &str, name: &str| {
+        let refused = |error: &dyn Display| {
+            Refused(format!("The {name} policy cannot be evaluated: {error}"))
+        };
+        Policy::parse(PolicyKind::Key, text).map_err(|error| refused(&error))?;
+        serde_json::from_str(text).map_err(|error| refused(&error))
     };
-    let manage = ["DescribeKey", "PutKeyPolicy", "ScheduleKeyDeletion"];
-    use_it.iter().copied().chain(manage).collect()
+    Ok(AccessEffect::of_policy(
+        key,
+        &parse(new, "new")?,
+        &parse(old, "current")?,
+    ))
 }
 
-/// The account's root, users and roles, and whoever is asked about; and why some are missing.
-async fn callers(
-    caller: &Caller,
-    region: &Region,
-    account: &str,
-    also: Option<&str>,
-) -> (Vec<String>, Option<String>) {
-    let (users, roles) = futures::join!(
-        caller.identities(region, "ListUsers"),
-        caller.identities(region, "ListRoles"),
-    );
-    let mut all: Vec<String> = also.into_iter().map(str::to_owned).collect();
-    all.push(format!("arn:aws:iam::{account}:root"));
-    let failure = users.as_ref().err().or(roles.as_ref().err());
-    let failure = failure.map(|refusal| format!("they could not be listed ({refusal})"));
-    all.extend([users, roles].into_iter().flatten().flatten());
-    let mut seen = std::collections::BTreeSet::new();
-    all.retain(|who| seen.insert(who.clone()));
-    let excess = (all.len() > MOST_CALLERS).then(|| format!("only {MOST_CALLERS} are tried"));
-    all.truncate(MOST_CALLERS);
-    (all, failure.or(excess))
+/// Returns `false` for an action on the account, such as ListKeys, which no key policy can allow.
+pub(crate) fn is_about_key(action: &str) -> bool {
+    ACTIONS.iter().any(|it| it.eq_ignore_ascii_case(action))
 }
 
-/// A key whose policy is looked at.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Subject<'a> {
-    pub(crate) region: &'a Region,
-    pub(crate) arn: &'a str,
-    pub(crate) account: &'a str,
-    pub(crate) usage: &'a str,
-}
-
-/// Asks for every caller and action twice: as it is, and as it would be.
-pub(crate) async fn effects(
-    deployment: &dyn Deployment,
-    caller: &Caller,
-    subject: Subject<'_>,
-    proposed: &str,
-    also: Option<&str>,
-) -> Result<Effects, Refused> {
-    let actions = actions(subject.usage);
-    let (callers, omitted) = callers(caller, subject.region, subject.account, also).await;
-    let policies = [None, Some(proposed.to_owned())];
-    let mut questions = Vec::new();
-    for who in &callers {
-        for action in &actions {
-            questions.extend(policies.iter().map(|policy| Question {
-                principal: who.clone(),
-                action: format!("kms:{action}"),
-                key: Some(subject.arn.to_owned()),
-                key_policy: policy.clone(),
-                ..Question::default()
-            }));
+/// Returns the principal that a policy should name for a caller: for a session, its role.
+pub(crate) async fn principal(caller: &Caller, region: &Region, who: &str) -> Value {
+    let IamName {
+        account,
+        kind,
+        path,
+        ..
+    } = IamName::of(who);
+    let name = path.trim_matches('/');
+    match kind {
+        "assumed-role" => {
+            // Only IAM knows the role's path, and only of the console's own account.
+            let own = caller.role_arn(region, name).await.ok();
+            let own = own.filter(|arn| IamName::of(arn).account == account);
+            json!({ "AWS": own.unwrap_or(format!("arn:aws:iam::{account}:role/{name}")) })
         }
+        _ if who.starts_with("arn:") => json!({ "AWS": who }),
+        _ => json!({ "Service": who }),
     }
-    let answers = deployment.explain(subject.region, questions).await?;
-    let allowed: Result<Vec<bool>, Refused> = answers
-        .into_iter()
-        .map(|answer| answer.map(|explanation: Explanation| explanation.is_allowed))
-        .collect();
-    let allowed = allowed?;
-    let effect = |pair: &[bool]| match pair {
-        [before, after] => Some(Effect {
-            before: *before,
-            after: *after,
-        }),
-        _ => None,
-    };
-    let rows = allowed.chunks(actions.len() * policies.len());
-    let rows = rows.map(|row| row.chunks(policies.len()).filter_map(effect).collect());
-    Ok(Effects {
-        rows: callers.into_iter().zip(rows).collect(),
-        actions,
-        omitted,
-    })
 }
 
 /// The statements of an explanation as they are written: source, policy, index, text. Only policies
@@ -222,25 +137,25 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_told_by_caller() {
-        let effect = |before, after| Effect { before, after };
-        let effects = Effects {
-            omitted: None,
-            actions: vec!["Encrypt", "Decrypt"],
-            rows: vec![
-                (
-                    "arn:aws:iam::1:user/ann".into(),
-                    vec![effect(true, true), effect(false, true)],
-                ),
-                (
-                    "arn:aws:iam::1:user/bob".into(),
-                    vec![effect(true, false), effect(true, false)],
-                ),
-            ],
+    fn the_preview_covers_every_action_and_everybody() {
+        let key = ReplicaName {
+            arn: "arn:aws:kms:eu-west-1:111122223333:key/k".into(),
+            region: "eu-west-1".into(),
         };
-        assert_eq!(
-            effects.changes(),
-            ["user/ann gains Decrypt", "user/bob loses Encrypt, Decrypt"]
+        let old = r#"{"Statement":{"Effect":"Allow","Principal":{"AWS":"111122223333"},"Action":"kms:*","Resource":"*"}}"#;
+        let new = crate::policy_text::allowing(old, &json!("*"), "kms:CreateGrant");
+        let gains = effect(&key, &new, old).unwrap().gains;
+        assert!(
+            gains
+                .iter()
+                .any(|it| it.principal == "any other account" && it.actions == ["kms:CreateGrant"])
+        );
+        assert!(effect(&key, old, old).unwrap().gains.is_empty());
+        assert!(effect(&key, "{", old).is_err());
+        assert!(
+            is_about_key("kms:DisableKey")
+                && !is_about_key("kms:ListKeys")
+                && !is_about_key("kms:*")
         );
     }
 }

@@ -12,6 +12,7 @@ use crate::{
         key::{calls, search_warnings},
         layout::{Life, Page, Tab, short_name},
     },
+    questions::is_about_key,
 };
 
 /// What is asked, and the answer.
@@ -189,7 +190,7 @@ fn verdict(answer: &Answer) -> Markup {
         &[
             ("key", key),
             ("in", region.as_str()),
-            ("who", &question.principal),
+            ("who", &explanation.caller),
             ("what", &question.action),
         ],
     );
@@ -206,7 +207,7 @@ fn verdict(answer: &Answer) -> Markup {
                     }
                 }
             }
-            @if !explanation.is_allowed && key != "*" && !is_denied(explanation) {
+            @if !explanation.is_allowed && key != "*" && is_about_key(&question.action) && !is_denied(explanation) {
                 a.button.go href=(policy) { "Allow it…" }
             }
         }

@@ -1,5 +1,6 @@
 //! A key policy while it is edited, and beside it who gains and loses what.
 
+use kms_failover::replicas::access::{AccessEffect, AccessVerdict, AffectedCaller};
 use kms_types::Region;
 use maud::{Markup, html};
 
@@ -8,7 +9,6 @@ use crate::{
     form::address,
     keys::Key,
     pages::layout::{Life, Page, Tab, short_name},
-    questions::{Effect, Effects},
 };
 
 /// What the page shows.
@@ -16,7 +16,7 @@ pub(crate) struct Shown<'a> {
     pub(crate) key: &'a Key,
     pub(crate) region: &'a Region,
     pub(crate) text: &'a str,
-    pub(crate) effects: Result<Effects, Refused>,
+    pub(crate) effects: Result<AccessEffect, Refused>,
 }
 
 /// The page.
@@ -65,7 +65,7 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
     }
 }
 
-fn beside(effects: &Result<Effects, Refused>) -> Markup {
+fn beside(effects: &Result<AccessEffect, Refused>) -> Markup {
     let effects = match effects {
         Ok(effects) => effects,
         Err(refused) => {
@@ -76,40 +76,23 @@ fn beside(effects: &Result<Effects, Refused>) -> Markup {
             };
         }
     };
-    let changes = effects.changes();
+    let sides = [
+        ("gains", effects.widens, &effects.gains),
+        ("loses", effects.narrows, &effects.losses),
+    ];
     html! {
         div.card {
-            @if let Some(why) = &effects.omitted {
-                p.trouble { "Other users and roles were not checked: " (why) "." }
-            }
-            @if changes.is_empty() {
-                p.hint { "No permissions change for the principals in this table." }
-            } @else {
-                ul.changes {
-                    @for change in &changes {
-                        li { (change) }
-                    }
-                }
-            }
-            div.wide {
-                table.effects {
-                    thead {
-                        tr {
-                            th {}
-                            @for action in &effects.actions {
-                                th scope="col" {
-                                    span { (action) }
-                                }
+            @for (verb, verdict, callers) in sides {
+                @match verdict {
+                    AccessVerdict::No => p.hint { "Nobody " (verb) " access." },
+                    AccessVerdict::Unknown => p.trouble { "It is not known whether anybody " (verb) " access." },
+                    AccessVerdict::Yes => {
+                        ul.changes {
+                            @for caller in callers {
+                                li title=(caller.principal) { (sentence(caller, verb)) }
                             }
                         }
-                    }
-                    tbody {
-                        @for (who, cells) in &effects.rows {
-                            tr {
-                                th scope="row" title=(who) { (short_name(who)) }
-                                @for effect in cells { (cell(*effect)) }
-                            }
-                        }
+                        p.hint { "These are examples, and others may be affected too." }
                     }
                 }
             }
@@ -117,17 +100,27 @@ fn beside(effects: &Result<Effects, Refused>) -> Markup {
     }
 }
 
-/// A sign and a word for who does not see it.
-fn cell(effect: Effect) -> Markup {
-    let (class, sign, says) = match (effect.before, effect.after) {
-        (true, true) => ("ok", "●", "may"),
-        (false, false) => ("no", "·", "may not"),
-        (false, true) => ("gains", "+", "gains"),
-        (true, false) => ("loses", "−", "loses"),
+fn sentence(caller: &AffectedCaller, verb: &str) -> String {
+    let actions = Vec::from_iter(
+        caller
+            .actions
+            .iter()
+            .map(|it| it.trim_start_matches("kms:")),
+    );
+    let when = String::from_iter(
+        caller
+            .when
+            .iter()
+            .map(|(key, value)| format!(", with {key}={value}")),
+    );
+    let limit = if caller.needs_iam {
+        ", if IAM allows it"
+    } else {
+        ""
     };
-    html! {
-        td.(class) title=(says) {
-            span aria-label=(says) role="img" { (sign) }
-        }
-    }
+    format!(
+        "{} {verb} {}{when}{limit}",
+        short_name(&caller.principal),
+        actions.join(", ")
+    )
 }
