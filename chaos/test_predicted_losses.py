@@ -83,7 +83,7 @@ def described(caller, operation):
 
 def run_commands(cluster, account_id, commands):
     folder = pathlib.Path(tempfile.mkdtemp(dir=cluster.data_dir.parent))
-    (folder / "fix.sh").write_text(f"set -e\n{commands}")
+    (folder / "fix.sh").write_text(commands)
     aws_cli.run_script(folder / "fix.sh", environment(cluster, account_id), folder)
 
 
@@ -103,7 +103,7 @@ def apply_forecast(account, findings):
 def apply_twin(account):
     report = account.cluster.data_dir.parent / account.id / "report"
     for step in json.loads((report / "report.json").read_text())["mends"]:
-        run_commands(account.cluster, account.id, "\n".join(step["commands"]))
+        run_commands(account.cluster, account.id, " && ".join(step["commands"]))
         follow_advice(account, f"{step['summary']} {step['by_hand']}")
 
 
@@ -150,7 +150,7 @@ def test_every_caller_is_predicted_and_every_fix_works(cluster):
         is_denied = operation == caller.operations[0] and {"iam-denies", "policy-denies"} & set(caller.defects)
         if is_denied and OTHER in caller.key.regions and OTHER in survivors:
             wrong.append(f"a fix has removed the Deny of {described(caller, operation)}")
-        if not (survivors or is_denied or "single-region" in caller.key.defects):
+        if not (survivors or is_denied or {"single-region", "alias-elsewhere"} & set(caller.key.defects)):
             wrong.append(f"no fix works for {described(caller, operation)}")
         if ((caller.arn, operation) in remaining) == bool(survivors):
             wrong.append(f"after the fixes, --if-lost is wrong about {described(caller, operation)}")

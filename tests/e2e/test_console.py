@@ -15,7 +15,7 @@ from harness.browser import Browser
 from harness.clients import gateway, multi_region_key, node, refused, wait_primary
 from harness.cluster import Cluster, wait_until
 from harness.fixtures import serve
-from harness.identities import iam, keys_of, kms, policy
+from harness.identities import iam, keys_of, kms, policy, session_of, sts, trust
 from harness.key_stop import confirmed
 
 FIRST, SECOND, THIRD = settings.REGIONS
@@ -245,7 +245,7 @@ def test_from_a_denied_call_to_its_statement(own, browser, payments):
     browser.press("a")
     browser.fill("said", f"12:00:01 ERROR worker: {log}")
     browser.click("Find the statement")
-    browser.click("payments", "#which")
+    browser.click(f"payments in {SECOND}", "#which")
     browser.sees(f"user/ann may not Decrypt in {SECOND}.", "h1")
     browser.sees("delegates access to identity policies, but none allows the request")
     # What ann has instead is there as it is written.
@@ -271,6 +271,37 @@ def test_from_a_denied_call_to_its_statement(own, browser, payments):
     browser.sees("NotAnn", ".denies")
     browser.sees("aws:PrincipalArn", ".denies pre")
     browser.shot("denied-by-a-statement")
+
+
+def test_a_fix_allows_only_the_role_and_only_in_the_region_that_refused(own, browser, payments):
+    starter = iam(own).create_user(UserName="starter")["User"]["Arn"]
+    keys = keys_of(iam(own).create_access_key(UserName="starter"))
+    role = iam(own).create_role(RoleName="shop", Path="/a/", AssumeRolePolicyDocument=trust({"AWS": starter}))["Role"]
+    own.settle()
+    as_role = kms(own, THIRD, session_of(sts(own, THIRD, keys).assume_role(RoleArn=role["Arn"], RoleSessionName="job")))
+
+    def statements():
+        policies = {it: gateway(own, it).get_key_policy(KeyId=payments)["Policy"] for it in settings.REGIONS}
+        return {region: json.loads(text)["Statement"] for region, text in policies.items()}
+
+    def explain(request):
+        browser.press("a")
+        browser.fill("said", str(refused(request, "AccessDeniedException")))
+        browser.click("Find the statement")
+
+    expected = statements()
+    explain(as_role.list_keys)
+    browser.sees("may not ListKeys", "h1")
+    assert "Allow it" not in browser.text()
+
+    explain(lambda: as_role.encrypt(KeyId=payments, Plaintext=b"x"))
+    browser.click("Allow it")
+    browser.sees("gains Encrypt", "#effects")
+    browser.click("Save policy")
+    browser.sees("PutKeyPolicy: done", "#note")
+    allow = {"Effect": "Allow", "Principal": {"AWS": role["Arn"]}, "Action": "kms:Encrypt", "Resource": "*"}
+    expected[THIRD].append(allow)
+    assert statements() == expected
 
 
 def test_a_drill_is_watched_and_stopped(own, browser):

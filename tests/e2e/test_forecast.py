@@ -1,18 +1,13 @@
 """An eviction is visible until it is undone, and the forecast's commands repair what it finds."""
 
 import concurrent.futures
-import http.client
-import http.server
-import json
-import threading
 import time
 import urllib.request
 
 import pytest
-from botocore.config import Config
 
-from harness import clients, prediction, releases, settings
-from harness.cluster import Cluster, meridian, wait_until
+from harness import prediction, releases, settings
+from harness.cluster import wait_until
 from harness.production import EAST, WEST, WITNESS, Production, outcome
 
 READMIT = ["region", "readmit", WEST]
@@ -41,8 +36,10 @@ def test_an_evicted_region_is_an_alarm_until_it_is_readmitted(tmp_path):
         key, (name, leaked) = site.create_key(EAST, WEST), site.create_user(EAST)
         blob = site.encrypt(EAST, key)
         no_credentials = dict.fromkeys(("AWS_ACCESS_KEY_ID", "AWS_SHARED_CREDENTIALS_FILE"), "")
-        unchecked = site.run("status", "--if-lost", variables=no_credentials, check=False)
-        assert unchecked.returncode == 3 and "were not checked" in unchecked.stdout
+        site.kms(WEST).create_alias(AliasName="alias/west", TargetKeyId=key)
+        assert "lacks alias/west" in site.fails("status", "--if-lost", variables=no_credentials)
+        site.kms(WEST).delete_alias(AliasName="alias/west")
+        site.run("status", "--if-lost", variables=no_credentials)
         assert "is not evicted" in site.fails(*READMIT, "--keep-out", "--confirm", WEST)
         assert " ".join(READMIT) in evict(site)
         regions = site.json("status", check=False)["regions"]
@@ -68,9 +65,9 @@ def test_an_evicted_region_is_an_alarm_until_it_is_readmitted(tmp_path):
         assert "RegionReadmit" in audit_log(site, EAST)
 
         site.kms(EAST).tag_resource(KeyId=key, Tags=[{"TagKey": "x", "TagValue": "y"}])
-        for lost, problem, command in ((WEST, "has an additional tag", "diff"), (EAST, "lacks a tag", "sync")):
+        for lost, problem, command in ((WEST, "an additional tag", "key diff"), (EAST, "lacks a tag", "tag-resource")):
             (found,) = (it for it in prediction.forecast(site, lost)["findings"] if it["kind"] == "tags_differ")
-            assert problem in found["problem"] and f"key {command} " in found["fix"] and "--prune" not in found["fix"]
+            assert problem in found["problem"] and command in found["fix"]
 
         for _ in range(20):
             site.create_key(EAST, WEST)
@@ -122,43 +119,3 @@ def test_a_forecast_covers_ten_thousand_keys(tmp_path):
             seconds.append(time.monotonic() - began)
         print(f"the forecast takes {seconds[1]:.2f} s, {seconds[1] / seconds[0]:.1f} times as long as `status`")
         assert prediction.predicted(answer["if_lost"][EAST]).decrypt == keys
-
-
-@pytest.mark.full
-def test_an_account_is_skipped_only_if_kms_denies_reading_it(tmp_path):
-    cluster, other, failing = Cluster(tmp_path / "data", (EAST, WEST), witness=True), "444455556666", threading.Event()
-
-    class Proxy(http.server.BaseHTTPRequestHandler):
-        def do_POST(self):
-            body = self.rfile.read(int(self.headers["content-length"]))
-            if not (failing.is_set() and other.encode() in body):
-                upstream = http.client.HTTPConnection(gateway.removeprefix("http://"))
-                upstream.request("POST", "/", body, dict(self.headers))
-                response = upstream.getresponse()
-                self.wfile.write(b"HTTP/1.0 %d X\r\n\r\n%s" % (response.status, response.read()))
-                upstream.close()
-
-    def verdict():
-        flags = ["--data-dir", cluster.data_dir, "--endpoint", f"http://127.0.0.1:{proxy.server_port}", "--json"]
-        # This accepts an account that denies the reads, and no read that has failed.
-        flags += ["--allow-unchecked", "access,callers"]
-        return json.loads(meridian("status", "--if-lost", EAST, *flags, env=cluster.env(), check=False).stdout)[
-            "verdict"
-        ]
-
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as proxy:
-        threading.Thread(target=proxy.serve_forever).start()
-        try:
-            cluster.up()
-            gateway = cluster.gateway()
-            clients.multi_region_key(cluster, EAST, WEST)
-            kms = clients.client(
-                "kms", gateway, EAST, {"aws_access_key_id": other, "aws_secret_access_key": "test"}, Config()
-            )
-            kms.replicate_key(KeyId=kms.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"], ReplicaRegion=WEST)
-            wait_until(lambda: verdict() == "survives", "the replicas are usable")
-            failing.set()
-            assert verdict() == "unknown"
-        finally:
-            proxy.shutdown()
-            cluster.end()

@@ -396,7 +396,8 @@ def nothing_is_found_again(mended: Twin, folder: pathlib.Path):
     a.uses = [changed(use) for use in a.uses]
     report = Twin(a, folder).judge().report
     print(f"{len(findings(mended.report))} findings, {len(mended.report['mends'])} mends; then: {report['sentence']}")
-    assert (findings(report), report["not_judged"]) == (set(), {})
+    a.uses = [use for use in a.uses if use.is_withheld]
+    assert (findings(report), report["not_judged"]) == (a.planted(), {})
 
 
 @pytest.mark.slow

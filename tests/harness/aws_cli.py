@@ -8,6 +8,7 @@ import pathlib
 import signal
 import subprocess
 import unittest.mock
+from collections.abc import Callable
 
 import botocore.loaders
 import pytest
@@ -35,8 +36,14 @@ def run(words: list[str], env: dict[str, str]) -> tuple[int, str]:
         return driver.main(words), output.getvalue()
 
 
-def run_script(script: pathlib.Path, env: dict[str, str], scratch: pathlib.Path, timeout_s: int = 280) -> None:
-    """Runs a shell script whose `aws` commands come one at a time."""
+def run_script(
+    script: pathlib.Path,
+    env: dict[str, str],
+    scratch: pathlib.Path,
+    timeout_s: int = 280,
+    route: Callable[[list[str]], list[str]] = list,
+) -> None:
+    """Runs a shell script whose `aws` commands come one at a time. `route` may add to their arguments."""
     request, response = scratch / "request", scratch / "response"
     os.mkfifo(request)
     os.mkfifo(response)
@@ -50,7 +57,7 @@ def run_script(script: pathlib.Path, env: dict[str, str], scratch: pathlib.Path,
     signal.alarm(timeout_s)
     try:
         while words := request.read_text().split("\0")[:-1]:
-            code, output = run(words, env)
+            code, output = run(route(words), env)
             response.write_text(f"{code}\n{output}")
     except BaseException:
         os.killpg(shell.pid, signal.SIGKILL)

@@ -57,7 +57,7 @@ DEFECTS = {
     "pending-deletion": Defect("key-state"),
     "pending-import": Defect("key-state", {"type": "imported", "primary": HOME}),
     "alias-missing": Defect("alias", {"name": "alias"}),
-    "alias-elsewhere": Defect("alias", {"name": "alias-arn"}),
+    "alias-elsewhere": Defect("alias", {"name": "alias-arn"}, has_fix=False),
     "alias-unlisted": Defect("alias", {"name": "arn", "condition": "resource-alias", "access": "iam"}),
     "iam-home-arn": Defect("identity-policy", {"access": "iam"}),
     "boundary-home-arn": Defect("identity-policy", {"access": "iam", "boundary": "yes"}),

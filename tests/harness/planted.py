@@ -68,7 +68,7 @@ def missing(a, causes):
 def on_another_key(a, causes):
     key = a.key()
     alias = a.alias(key, a.single_key(region=a.to))
-    a.use(a.role(allow()), key, causes, "Decrypt" if causes else "GenerateDataKey", key_id=alias)
+    a.use(a.role(allow()), key, causes, "Decrypt" if causes else "GenerateDataKey", key_id=alias, is_withheld=True)
 
 
 @form_of("key-policy")
@@ -110,7 +110,7 @@ def one_arn(a, causes):
 def all_other_keys_denied(a, causes):
     key = a.key()
     others = {"Effect": "Deny", "Action": "kms:*", "NotResource": [a.arn(key, r) for r in regions(a, causes)]}
-    a.use(a.role(allow(), others, managed=True), key, causes)
+    a.use(a.role(allow(), others, managed=True), key, causes, is_withheld=True)
 
 
 @form_of("grant")
@@ -129,16 +129,24 @@ def granted_for_another_context(a, causes):
     a.use(role, key, causes, "Decrypt", context={"table": "orders"})
 
 
+def with_equal_policies(a: SeededAccount) -> str:
+    """A replica that lets in another account than its primary does would not be enabled."""
+    key = a.single_key(MultiRegion=True)
+    text = a.kms[a.lost].get_key_policy(KeyId=key)["Policy"]
+    a.kms[a.lost].replicate_key(KeyId=key, ReplicaRegion=a.to, Policy=text)
+    return key
+
+
 @form_of("key-state")
 def disabled(a, causes):
-    key = a.key()
+    key = with_equal_policies(a)
     a.kms[a.to].disable_key(KeyId=key if causes else a.key())
     a.use(a.role(allow()), key, causes)
 
 
 @form_of("key-state")
 def about_to_be_deleted(a, causes):
-    key = a.key()
+    key = with_equal_policies(a)
     a.kms[a.to].schedule_key_deletion(KeyId=key if causes else a.key())
     a.use(a.role(allow()), key, causes)
 
@@ -176,7 +184,7 @@ def vpc_endpoint(a, causes):
     role, name = a.role(allow()), a.random.choice(["aws:SourceVpce", "aws:SourceVpc"])
     known = [a.endpoint(region)[name] for region in regions(a, causes)]
     statements = [deny(Principal={"AWS": role}, Condition={"StringNotEquals": {name: known}})]
-    a.use(role, a.key(statements, statements), causes, through_endpoint=True)
+    a.use(role, a.key(statements, statements), causes, through_endpoint=True, is_withheld=True)
 
 
 @form_of("region-or-network")
@@ -184,7 +192,7 @@ def service_control_policy(a, causes):
     role = a.role(allow())
     condition = {"StringNotEquals": {"aws:RequestedRegion": regions(a, causes)}, "ArnLike": {"aws:PrincipalArn": role}}
     a.controls.append({"Effect": "Deny", "NotAction": ["iam:*", "sts:*"], "Resource": "*", "Condition": condition})
-    a.use(role, a.key(), causes)
+    a.use(role, a.key(), causes, is_withheld=True)
 
 
 @form_of("quota")

@@ -2,9 +2,11 @@
 
 import dataclasses
 import json
+import os
 import shlex
 from typing import Any
 
+from harness import aws_cli
 from harness.cluster import wait_until
 from harness.production import WITNESS, Production, outcome
 
@@ -62,19 +64,21 @@ def lose(site: Production, lost: str, requests: dict[str, dict[str, Any]]) -> Fa
 
 
 def apply_fix(site: Production, fix: str, key: str = "") -> None:
-    """Runs a printed command, with boto3 in place of the AWS CLI."""
-
-    def aws(words: list[str]) -> Any:
-        request = {flag.title().replace("-", ""): it for flag, it in zip(words[3::2], words[4::2], strict=True)}
-        if inner := request.get("Policy"):
-            request["Policy"] = aws(inner[2:].split(" --query ")[0].split())["Policy"]
-        return getattr(site.kms(request.pop("Region")), words[2].replace("-", "_"))(**request)
-
-    words = shlex.split(fix.replace("KEY", key))
-    if words[0] == "meridian":
+    """Runs a printed fix, and sends each AWS command to the Region that it names."""
+    fix = fix.replace("KEY", key)
+    if fix.startswith("meridian"):
+        words = shlex.split(fix)
         site.run(*words[1:], "--confirm", words[3], variables=site.api_variables())
-    else:
-        aws(words)
+        return
+
+    def route(words: list[str]) -> list[str]:
+        [node, *_] = site.of(words[words.index("--region") + 1])
+        return [*words, "--endpoint-url", f"https://{node.host}:8101"]
+
+    (folder := site.path("fix")).mkdir()
+    (folder / "fix.sh").write_text(fix)
+    env = {"PATH": os.environ["PATH"], "HOME": str(folder), "AWS_EC2_METADATA_DISABLED": "true"}
+    aws_cli.run_script(folder / "fix.sh", env | site.api_variables(), folder, route=route)
 
 
 def wait_for_agreement(site: Production) -> None:

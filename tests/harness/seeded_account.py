@@ -46,6 +46,8 @@ class Use:
     denied: bool = False
     # Its name for the key after the loss, if that is another.
     key_id_there: str | None = None
+    # Whether the fix is a person's decision, and so gets no command.
+    is_withheld: bool = False
 
 
 class SeededAccount:
