@@ -124,11 +124,11 @@ def test_plain_http_beside_tls_on_a_reachable_node_is_an_alarm(binary, tmp_path)
     with Production(tmp_path, {EAST: 1}) as site:
         [node] = site.nodes
         node.config.write_text(node.config.read_text().replace("plain_http = false", "plain_http = true"))
-        assert "plain_http" not in alarms_when_reachable(site)
+        assert "`plain_http`" not in alarms_when_reachable(site)
         flags = "--listen-api", "0.0.0.0:0"
-        assert "plain_http" in alarms_when_reachable(site, *flags)
+        assert "`plain_http`" in alarms_when_reachable(site, *flags)
         node.config.write_text(f"allow_plaintext_api = true\n{node.config.read_text()}")
-        assert "plain_http" not in alarms_when_reachable(site, *flags)
+        assert "`plain_http`" not in alarms_when_reachable(site, *flags)
 
 
 def test_a_credential_that_only_some_nodes_have_or_that_an_added_region_has_copied_is_an_alarm(binary, tmp_path):

@@ -131,9 +131,8 @@ def granted_for_another_context(a, causes):
 
 def with_equal_policies(a: SeededAccount) -> str:
     """A replica that lets in another account than its primary does would not be enabled."""
-    key = a.single_key(MultiRegion=True)
-    text = a.kms[a.lost].get_key_policy(KeyId=key)["Policy"]
-    a.kms[a.lost].replicate_key(KeyId=key, ReplicaRegion=a.to, Policy=text)
+    key = a.key()
+    a.kms[a.to].put_key_policy(KeyId=key, Policy=a.kms[a.lost].get_key_policy(KeyId=key)["Policy"])
     return key
 
 

@@ -51,6 +51,8 @@ def recover(recorder: Recorder, site: Production) -> None:
     step("nodes not started", "--timeout", "1s", fails=True)
     site.adopt(output)
     step("nodes started", "--timeout", "90s")
+    # Only now may the audit log have a gap.
+    recorder.query("status", "--if-lost", "--operator", site.operator, case="if lost", fails=True)
 
 
 def replace_kit(recorder: Recorder, site: Production) -> None:

@@ -4,7 +4,10 @@ use kms_policy::{ConditionTest, Context, PartialRequest, Policy, PolicyKind};
 use serde_json::{Value, json};
 use wildmatch::WildMatch;
 
-use crate::json::Lenient;
+use crate::json::{Lenient, map_texts};
+
+/// The only version of the policy language that has variables.
+pub(crate) const VERSION: &str = "2012-10-17";
 
 pub fn statements(document: &Value) -> &[Value] {
     document.at("Statement").items()
@@ -14,10 +17,44 @@ pub fn statements(document: &Value) -> &[Value] {
 pub fn with_statements(document: &Value, statements: Vec<Value>) -> Value {
     let mut changed = match document.is_object() {
         true => document.clone(),
-        false => json!({ "Version": "2012-10-17" }),
+        false => json!({ "Version": VERSION }),
     };
     changed.set("Statement", statements);
     changed
+}
+
+/// Returns a statement of `document` that means the same in a policy of [`VERSION`].
+pub(crate) fn for_variables(document: &Value, statement: &Value) -> Value {
+    let mut statement = statement.clone();
+    let elements = ["Condition", "Resource", "NotResource"].into_iter();
+    for element in elements.filter(|_| document.text("Version") != VERSION) {
+        if let Some(values) = statement.get_mut(element) {
+            *values = map_texts(values, &|text| text.replace("${", "${$}{"));
+        }
+    }
+    statement
+}
+
+/// Returns the pattern that matches only this text.
+pub(crate) fn literal(text: &str) -> String {
+    text.replace("${", "${$}{")
+        .replace('*', "${*}")
+        .replace('?', "${?}")
+}
+
+/// Returns `false` only if the statement is about none of the actions.
+pub(crate) fn may_cover(statement: &Value, actions: &[String]) -> bool {
+    let mut own = statement.as_object().cloned().unwrap_or_default();
+    own.retain(|name, _| matches!(name.as_str(), "Effect" | "Action" | "NotAction"));
+    let has_actions = own.len() > 1;
+    own.insert("Resource".into(), "*".into());
+    let policy = Policy::parse(
+        PolicyKind::Identity,
+        &json!({ "Statement": own }).to_string(),
+    );
+    policy.map_or(has_actions, |policy| {
+        actions.iter().any(|it| policy.covers_action(0, it))
+    })
 }
 
 /// One line of a Condition block.
@@ -57,7 +94,7 @@ pub(crate) fn holds_in(region: &str, operator: &str, key: &str, values: &Value) 
     if !key.eq_ignore_ascii_case(KEY) {
         return None;
     }
-    let policy = policy_with_conditions("2012-10-17", &json!({ operator: { key: values } }))?;
+    let policy = policy_with_conditions(VERSION, &json!({ operator: { key: values } }))?;
     let mut context = Context::default();
     context.add(KEY, region);
     let found = policy.may_match(&PartialRequest {

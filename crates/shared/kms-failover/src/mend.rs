@@ -111,6 +111,8 @@ pub enum Withholding {
         caller: String,
         action: &'static str,
     },
+    #[error("it would let federated sessions of {0} make a request that the lost Region refuses")]
+    OpensFederation(String),
     #[error("it would stop a {action} request of {caller} that succeeds today")]
     Closes {
         caller: String,
@@ -196,12 +198,20 @@ impl Edit {
     /// Only ever adds, so that the edits of many calls can be applied one after the other.
     pub fn applied_to(&self, document: &Value) -> Value {
         let mut statements = document::statements(document).to_vec();
+        let mut document = document::with_statements(document, Vec::new());
+        // An older version of the language would take a variable for text.
+        if self.statement.to_string().contains("${") {
+            statements
+                .iter_mut()
+                .for_each(|it| *it = document::for_variables(&document, it));
+            document.set("Version", document::VERSION);
+        }
         let mut known = statements.iter_mut();
         match known.find(|known| self.differs_in_actions_only(known)) {
             Some(known) => *known = union(known, &self.statement),
             None => statements.push(self.statement.clone()),
         }
-        document::with_statements(document, statements)
+        document::with_statements(&document, statements)
     }
 
     fn differs_in_actions_only(&self, other: &Value) -> bool {

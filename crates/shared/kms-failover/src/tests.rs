@@ -514,6 +514,112 @@ fn a_harmless_difference_does_not_hide_that_replicas_cannot_be_compared() {
     assert_eq!(unknown.len(), 1);
 }
 
+/// Returns the Denies in all policies that the steps put.
+fn new_denies(found: &CallerForecast) -> Vec<Value> {
+    let puts = found.fixes.iter().flat_map(|it| it.step.commands.last());
+    let words = puts.flat_map(|it| shell_words::split(it).unwrap());
+    let policies = words.filter_map(|it| it.strip_prefix("policy=")?.parse::<Value>().ok());
+    let statements = policies.flat_map(|it| it["Statement"].as_array().unwrap().clone());
+    statements.filter(|it| it["Effect"] == "Deny").collect()
+}
+
+#[test]
+fn a_session_that_the_key_names_gets_its_own_denies_and_not_those_of_its_role() {
+    let other = SESSION.replace("job", "other");
+    let mut deny = denying_key()["policy"]["Statement"][1].clone();
+    deny["Principal"] = json!({ "AWS": other });
+    let found = replay_one(&deployment(
+        &[allow(&arn(HOME))],
+        &[(HOME, key(&[deny])), (OTHER, key(&[]))],
+    ));
+    assert_eq!(new_denies(&found)[0]["Principal"], json!({ "AWS": other }));
+
+    let to_session = for_principal(allow("*"), json!({ "AWS": other }));
+    let mut by_tag = allow(&arn(OTHER));
+    by_tag["Condition"] = json!({ "StringEquals": { "aws:ResourceTag/e": "p" } });
+    let mut copies = [HOME, OTHER].map(|it| (it, key(std::slice::from_ref(&to_session))));
+    copies[0].1["tags"] = json!({ "e": "p" });
+    let tag = Change::Tag {
+        key: KEY.parse().unwrap(),
+        name: "e".into(),
+        value: "p".into(),
+    };
+    let steps = planned(&deployment(&[by_tag], &copies), tag);
+    assert!(
+        steps[0].commands[0].contains(r#""StringNotLike":{"aws:userid":["*:other"]}"#),
+        "{steps:?}"
+    );
+}
+
+/// Returns the fixes for a user with this policy, who encrypts.
+fn replay_of_user(user: &str, statements: &[Value], replica: Value) -> CallerForecast {
+    let mut both = deployment(statements, &[(HOME, key(&[])), (OTHER, replica)]);
+    for model in both.0.values_mut() {
+        let identity = model.identities.remove(ROLE).unwrap();
+        model.identities.insert(user.into(), identity);
+    }
+    let mut record = encryption(json!({ "tenant": "a" }));
+    record["userIdentity"] = json!({ "type": "IAMUser", "arn": user });
+    replay(&both, &[record])
+}
+
+#[test]
+fn a_deny_of_a_user_also_holds_for_its_federated_sessions() {
+    let federate = json!({ "Effect": "Allow", "Action": "sts:Get*", "Resource": "*" });
+    let statements = [allow(&arn(HOME)), deny_secret(&arn(HOME)), federate];
+    let user = "arn:aws:iam::111122223333:user/ann";
+    let found = replay_of_user(user, &statements, key(&[]));
+    let denies = new_denies(&found);
+    let of_sessions = denies
+        .iter()
+        .find(|it| it.to_string().contains("FederatedUser"));
+    assert_eq!(of_sessions.unwrap()["Resource"], arn(OTHER));
+    assert!(commands(&replay_of_user(user, &statements, Value::Null)).contains("FederatedUser"));
+    assert!(!commands(&replay_of_user(user, &statements[..2], key(&[]))).contains("FederatedUser"));
+}
+
+#[test]
+fn a_copied_variable_stays_a_variable_and_a_path_stays_text() {
+    let mut deny = deny_secret(&arn(HOME));
+    deny["Condition"]["StringEquals"]["kms:EncryptionContext:tenant"] = json!("${aws:username}");
+    let mut literal = for_principal(allow("*"), json!({ "AWS": ROLE }));
+    literal["Condition"] = json!({ "StringEquals": { "kms:EncryptionContext:a": "${b}" } });
+    let mut replica = key(&[literal]);
+    replica["policy"]["Version"] = json!("2008-10-17");
+    let found = replay_of_user(
+        "arn:aws:iam::111122223333:user/${x}/ann",
+        &[allow(&arn(HOME)), deny],
+        replica,
+    );
+    let words = shell_words::split(&found.fixes[0].step.commands[0]).unwrap();
+    for part in [
+        "2012-10-17",
+        "${aws:username}",
+        "${$}{b}",
+        "user/${$}{x}/ann",
+    ] {
+        assert!(words[0].contains(part), "{part} in {}", words[0]);
+    }
+}
+
+#[test]
+fn a_deny_in_a_replica_is_a_finding_only_if_the_lost_region_serves_what_it_stops() {
+    let replica = key(&[for_principal(deny_secret("*"), json!({ "AWS": ROLE }))]);
+    let copies = [(HOME, key(&[])), (OTHER, replica)];
+    for (statements, findings) in [
+        (vec![allow("*")], 1),
+        (vec![allow("*"), deny_secret(&arn(HOME))], 0),
+    ] {
+        let mut found = Forecast::default();
+        found.add_replica_gaps(
+            &deployment(&statements, &copies),
+            &HOME.parse().unwrap(),
+            "",
+        );
+        assert_eq!(found.findings.len(), findings);
+    }
+}
+
 #[test]
 fn the_placeholder_for_a_key_is_never_part_of_a_name() {
     let copies = [

@@ -60,7 +60,13 @@ impl ForecastPrinter<'_> {
                     .flat_map(caller_lines)
                     .map(|line| format!("\n  {}", escape_text(&line))),
             );
-            text += &self.findings(&forecast.findings);
+            // Whoever asks about one Region is going to run all its fixes.
+            let limit = if forecasts.len() == 1 {
+                usize::MAX
+            } else {
+                MAX_FINDINGS
+            };
+            text += &self.findings(&forecast.findings, limit);
             if !others.is_empty() {
                 let others = list(others.iter().map(|it| it.0));
                 text += &format!("\n  The same holds for each of: {others}.");
@@ -76,7 +82,7 @@ impl ForecastPrinter<'_> {
     }
 
     /// Merges the findings that read the same except for the first Region that they name.
-    fn findings(&self, findings: &[Finding]) -> String {
+    fn findings(&self, findings: &[Finding], limit: usize) -> String {
         let groups = grouped(findings.iter().enumerate().map(|(position, it)| {
             let mut words = Vec::from_iter(it.problem.split([' ', ':']));
             let named = words
@@ -88,7 +94,7 @@ impl ForecastPrinter<'_> {
                 (it, region),
             )
         }));
-        let shown = groups.iter().take(MAX_FINDINGS).filter_map(|(_, group)| {
+        let shown = groups.iter().take(limit).filter_map(|(_, group)| {
             let ((first, _), others) = group.split_first()?;
             let mut text = finding(first);
             if !others.is_empty() {
@@ -97,7 +103,7 @@ impl ForecastPrinter<'_> {
             }
             Some(text)
         });
-        String::from_iter(shown) + &rest(groups.len(), MAX_FINDINGS)
+        String::from_iter(shown) + &rest(groups.len(), limit)
     }
 
     fn summary(&self, forecast: &Forecast) -> String {

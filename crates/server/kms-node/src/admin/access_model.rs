@@ -114,10 +114,6 @@ fn entries(state: &State) -> BTreeMap<String, Entry<'_>> {
 /// Returns the number of bytes that it has added.
 fn add_key(model: &mut RegionModel, state: &State, region: &Region, key: &Key) -> usize {
     let key_state = state.key_state(key, region);
-    // An evicted replica comes back by ReplicateKey, like one that never existed.
-    if key_state == KeyState::Unavailable && key.id.is_multi_region() {
-        return 0;
-    }
     let is_stopped =
         key_state == KeyState::Enabled && state.key_access(key.id) == KeyAccess::Stopped;
     let shown = account::Key {

@@ -95,7 +95,7 @@ impl PossibleRule {
     }
 
     /// A Deny counts in any layer.
-    fn equals(&self, other: &Self) -> bool {
+    pub(super) fn equals(&self, other: &Self) -> bool {
         (self.effect, &self.conditions) == (other.effect, &other.conditions)
             && (self.effect == Effect::Deny || self.layer == other.layer)
     }
@@ -115,7 +115,10 @@ impl CallerAccess {
     /// `fixes_endpoint` holds if the caller is known to use a certain VPC endpoint.
     pub(super) fn of(replay: &Replay<'_>, fixes_endpoint: bool) -> Self {
         // A session can have other tags than its role.
-        let has_own_tags = IamName::of(&replay.call.principal).kind != "role";
+        let has_own_tags = !matches!(
+            IamName::of(&replay.call.principal).kind,
+            "role" | "federated-user"
+        );
         let is_known = |key: &str| {
             is_fixed(key)
                 || has_own_tags && key.starts_with("aws:principaltag/")
@@ -144,8 +147,9 @@ impl CallerAccess {
         let mut rules = Vec::new();
         for (policy, layer) in policies {
             for found in policy.named.policy.may_match(&request) {
-                let statement = policy.cite(found.index);
-                let written = statement.iter().map(|it| it.json().at("Condition"));
+                let statement = policy.cite(found.index).filter(|_| !found.open.is_empty());
+                let statement = statement.map(|it| it.portable());
+                let written = statement.iter().map(|it| it.at("Condition"));
                 let mut conditions = json!({});
                 for (block, line) in
                     written.flat_map(|it| found.open.iter().map(move |line| (it, line)))

@@ -186,7 +186,7 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
         let (before, after) = (self.failover.before, &self.after);
         let loss = self.failover.judge.loss;
         let free = translate(
-            &for_any_key(model.json()),
+            &for_any_key(&model.portable()),
             loss.region.as_str(),
             loss.to.as_str(),
         );
@@ -255,7 +255,7 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
             &mut conditions,
             "ArnEquals",
             "aws:PrincipalArn",
-            caller.into(),
+            document::literal(caller).into(),
         );
         document::set_conditions(statement, conditions);
     }
@@ -306,15 +306,14 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
     /// others.
     fn permission(&self, model: &Cited) -> Result<Mend, Doubt> {
         let call = &self.after.call;
-        let name = format!("kms-in-{}", call.key.region);
-        let place = Place::Inline {
-            owner: call.principal.clone(),
-            name: name.clone(),
-        };
+        let place = Place::of_fix(&call.principal, &call.key.region);
         let statement = self.mirrored(model, &place);
         // The account's, if an earlier mend has made it.
         let owner = self.after.account.identities.get(&call.principal);
-        let existing = owner.and_then(|owner| owner.inline_policies.get(&name));
+        let existing = match &place {
+            Place::Inline { name, .. } => owner.and_then(|owner| owner.inline_policies.get(name)),
+            _ => None,
+        };
         let policy = self
             .failover
             .judge

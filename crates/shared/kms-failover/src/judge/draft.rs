@@ -1,8 +1,10 @@
 //! Applies the fixes of each request to a copy of its key and policies, and keeps them only if the
 //! request then succeeds and [`rules`](super::rules) hold for every caller that they may affect.
 
+mod denies;
+
 use kms_types::{KeyArn, KeyId};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::{
     borrow::Cow,
     cell::OnceCell,
@@ -12,11 +14,8 @@ use std::{
 
 use super::{
     Judge,
-    access::{ActionSet, action_set},
-    key_callers::{deny_statements, everybody, plain_call},
     policies::{Compiled, Place},
     replay::Replay,
-    rules::{CallerChange, NeededDeny},
     verdict::Doubt,
 };
 use crate::{
@@ -322,14 +321,17 @@ impl KeyDraft {
     }
 
     fn add_denies(&mut self, denies: &[Edit]) -> Result<(), Withholding> {
-        let Some(Edit { policy, .. }) = denies.first() else {
-            return Ok(());
-        };
-        let present = self.policies.get(&policy.place).unwrap_or(policy);
-        let all = denies
-            .iter()
-            .fold(present.document.clone(), |it, deny| deny.applied_to(&it));
-        self.put(&policy.place, all)
+        for own in denies.chunk_by(|one, other| one.policy.place == other.policy.place) {
+            let Some(Edit { policy, .. }) = own.first() else {
+                continue;
+            };
+            let present = self.policies.get(&policy.place).unwrap_or(policy);
+            let all = own
+                .iter()
+                .fold(present.document.clone(), |it, deny| deny.applied_to(&it));
+            self.put(&policy.place, all)?;
+        }
+        Ok(())
     }
 
     fn put(&mut self, place: &Place, document: Value) -> Result<(), Withholding> {
@@ -339,132 +341,6 @@ impl KeyDraft {
         self.policies
             .insert(place.clone(), Compiled::new(place.clone(), document)?);
         Ok(())
-    }
-
-    /// Returns the statements for the key's policy with which the change from `self` to `after`
-    /// keeps the rules.
-    fn denies_for(
-        &self,
-        judge: &Judge<'_>,
-        home: &Self,
-        after: &Self,
-        affected: &Affected,
-        call: Option<FailedCall<'_>>,
-    ) -> Result<Vec<Edit>, Withholding> {
-        let Some(key) = &after.key else {
-            return Ok(Vec::new());
-        };
-        let policy = judge
-            .policies
-            .at(Place::Key(after.arn.clone()), &key.policy)?;
-        let mut callers = affected.named.clone();
-        if affected.is_everybody {
-            callers.extend(everybody(judge, key, &policy));
-        }
-        // By their conditions, and then by their actions.
-        let mut denied: BTreeMap<(String, ActionSet), (Value, Vec<String>)> = BTreeMap::new();
-        for name in &callers {
-            let there = plain_call(judge, name, &after.arn);
-            let principal = there.principal.clone();
-            let mut own: BTreeMap<String, NeededDeny> = BTreeMap::new();
-            for deny in self.denies_of_caller(judge, home, after, there, call)? {
-                let actions = deny.actions;
-                own.entry(deny.conditions.to_string())
-                    .or_insert(deny)
-                    .actions |= actions;
-            }
-            for (
-                text,
-                NeededDeny {
-                    conditions,
-                    actions,
-                },
-            ) in own
-            {
-                let (_, principals) = denied
-                    .entry((text, actions))
-                    .or_insert((conditions, Vec::new()));
-                principals.push(principal.clone());
-            }
-        }
-        let statements = denied
-            .into_iter()
-            .flat_map(|((_, actions), (conditions, principals))| {
-                deny_statements(actions, &conditions, principals)
-            });
-        let edit = |statement| Edit {
-            key: after.arn.key,
-            policy: policy.clone(),
-            statement,
-        };
-        Ok(statements.map(edit).collect())
-    }
-
-    fn denies_of_caller(
-        &self,
-        judge: &Judge<'_>,
-        home: &Self,
-        after: &Self,
-        there: Call,
-        call: Option<FailedCall<'_>>,
-    ) -> Result<Vec<NeededDeny>, Withholding> {
-        let own = call.filter(|it| it.moved.unwrap_or(it.recorded).principal == there.principal);
-        let mut at_home = Call {
-            key: home.arn.clone(),
-            ..there.clone()
-        };
-        if at_home.is_service_principal() && home.arn.region != after.arn.region {
-            at_home.principal = judge.loss.moved_back(&at_home.principal);
-        }
-        let mut ways = vec![(at_home, there)];
-        if let Some(FailedCall {
-            recorded,
-            moved: Some(moved),
-        }) = own
-        {
-            let [at_home, there] = [recorded, moved].map(|it| Call {
-                session: it.session.clone(),
-                vpc_endpoint: it.vpc_endpoint.clone(),
-                ..plain_call(judge, &it.principal, &it.key)
-            });
-            if at_home.vpc_endpoint.is_some() || at_home.session.is_some() {
-                ways.push((at_home, there));
-            }
-        }
-        let fixes_endpoint = own.is_some_and(|it| it.recorded.vpc_endpoint.is_some());
-        let repaired = own.map(|it| format!("kms:{}", it.recorded.operation));
-        let mut needed = Vec::new();
-        for (at_home, there) in ways {
-            let [home, after] = [(home, at_home), (after, there.clone())]
-                .map(|(draft, call)| draft.replay(judge, call));
-            let sides = home
-                .zip(after)
-                .map(|(home, after)| Ok((home?, after?, self.replay(judge, there).transpose()?)));
-            let (home, after, before) = match sides {
-                Some(Ok(sides)) => sides,
-                // A policy names a principal that does not exist.
-                None | Some(Err(Doubt::UnknownCaller)) => continue,
-                // Its policies cannot be evaluated, and it has no access to a new key yet.
-                Some(Err(_)) if self.key.is_none() => {
-                    let actions = action_set(|_| true);
-                    return Ok(vec![NeededDeny {
-                        conditions: json!({}),
-                        actions,
-                    }]);
-                }
-                Some(Err(doubt)) => return Err(doubt.into()),
-            };
-            let change = CallerChange {
-                loss: judge.loss,
-                home,
-                before,
-                after,
-                fixes_endpoint,
-                repaired: action_set(|it| repaired.as_deref() == Some(it)),
-            };
-            needed.extend(change.needed_denies()?);
-        }
-        Ok(needed)
     }
 
     /// Returns `None` if the key does not exist.

@@ -44,6 +44,14 @@ pub enum Place {
 }
 
 impl Place {
+    /// Returns the inline policy that has a caller's fixes for a Region.
+    pub(super) fn of_fix(owner: &str, region: &Region) -> Self {
+        Self::Inline {
+            owner: owner.to_owned(),
+            name: format!("kms-in-{region}"),
+        }
+    }
+
     pub(super) fn grammar(&self) -> PolicyKind {
         match self {
             Self::Key(_) | Self::Endpoint { .. } => PolicyKind::Key,
@@ -78,6 +86,7 @@ pub struct Compiled {
     positions: Vec<usize>,
     /// The actions of each statement of `named`.
     actions: OnceCell<Vec<ActionSet>>,
+    may_allow_federation: OnceCell<bool>,
 }
 
 /// One statement of a document.
@@ -88,6 +97,11 @@ pub struct Cited {
 }
 
 impl Cited {
+    /// Returns the statement as it has to be written in a policy that expands variables.
+    pub(super) fn portable(&self) -> Value {
+        document::for_variables(&self.policy.document, self.json())
+    }
+
     pub fn json(&self) -> &Value {
         document::statements(&self.policy.document)
             .get(self.position)
@@ -128,6 +142,7 @@ impl Compiled {
             condition_keys,
             positions,
             actions: OnceCell::new(),
+            may_allow_federation: OnceCell::new(),
         }))
     }
 
@@ -137,6 +152,16 @@ impl Compiled {
             .actions
             .get_or_init(|| (0..self.positions.len()).map(of).collect());
         all.get(index).copied().unwrap_or_default()
+    }
+
+    pub(super) fn may_allow_federation(&self) -> bool {
+        *self.may_allow_federation.get_or_init(|| {
+            let statements = document::statements(&self.document).iter();
+            let mut allows = statements
+                .filter(|it| it.text("Effect") == "Allow")
+                .filter_map(|it| document::narrowed(it, &["sts"]));
+            allows.any(|it| document::may_cover(&it, &["sts:GetFederationToken".into()]))
+        })
     }
 
     /// Returns the values that its conditions test, with `filler` for each `*`.

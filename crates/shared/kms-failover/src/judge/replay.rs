@@ -5,7 +5,7 @@ use kms_policy::{
     Caller, Consent, Context, Effect, Guarded, Miss, NoGrants, Permissions, Request, StatementRef,
     StatementTrace, Target,
 };
-use kms_types::GrantOperation;
+use kms_types::{GrantOperation, Principal};
 use serde_json::Value;
 use std::{borrow::Cow, collections::BTreeSet, rc::Rc};
 
@@ -167,6 +167,15 @@ impl<'a> Replay<'a> {
         self.is_foreign() && !self.account.identities.contains_key(&self.call.principal)
     }
 
+    /// Turns a user into one of its federated sessions, which has the user's policies.
+    pub(super) fn federate(&mut self) {
+        self.caller.principal = Principal::FederatedUser {
+            account: self.caller.principal.account(),
+            name: "session".into(),
+        };
+        self.call.principal = self.caller.principal.arn();
+    }
+
     pub(super) fn set_action(&mut self, action: &str) {
         // No key state stands in the way of this one.
         self.call.operation =
@@ -224,6 +233,14 @@ impl<'a> Replay<'a> {
         let key = self.call.key.key;
         let state = self.key.state.clone();
         let fact = format!("{key} is {state} in {}", self.call.key.region);
+        // An evicted replica comes back by ReplicateKey.
+        if state == "Unavailable" && key.is_multi_region() {
+            return Some(Obstacle::new(
+                Cause::NoReplica,
+                fact,
+                Change::Replica { key }.into(),
+            ));
+        }
         Some(Obstacle::new(
             Cause::KeyState,
             fact,

@@ -68,7 +68,8 @@ impl CallerChange<'_> {
         Ok(needed)
     }
 
-    /// Tries the lost Region's Denies, then none, and then to deny these actions altogether.
+    /// Tries the lost Region's Denies, then none, then those Denies only where a new Allow applies,
+    /// and then to deny these actions altogether.
     fn denies_for(
         &mut self,
         class: ActionSet,
@@ -87,8 +88,9 @@ impl CallerChange<'_> {
         // A Deny would name one principal, but such a caller stands for its whole account.
         let can_deny = !self.after.has_unread_policies() && !self.after.key.is_aws_managed;
         let candidates = [
-            (can_deny && after.may_serve(class)).then_some(carried),
+            (can_deny && after.may_serve(class)).then(|| carried.clone()),
             Some(Vec::new()),
+            within_new_allows(&carried, class, before, after).filter(|_| can_deny),
             (can_deny && class & self.repaired == 0).then(|| vec![json!({})]),
         ];
         let mut first_violation = None;
@@ -177,6 +179,59 @@ impl CallerChange<'_> {
         self.after.guardrails.pop();
         found
     }
+}
+
+/// Returns `false` only if the key's policy `there` denies its caller nothing that `home` serves.
+pub(super) fn may_deny_more(loss: &Loss, mut home: Replay<'_>, mut there: Replay<'_>) -> bool {
+    let [old, new] = [&home, &there].map(|it| CallerAccess::of(it, false));
+    let mut classes = action_classes([&old, &new, &new]).into_iter();
+    classes.any(|class| {
+        let is_of_key = |it: &PossibleRule| matches!(it.layer, PolicyLayer::Key(_));
+        if !old.may_serve(class) || !new.denies(class).any(is_of_key) {
+            return false;
+        }
+        let mut rules = Vec::from_iter(old.about(class).map(|it| (it, &home)));
+        rules.extend(new.about(class).map(|it| (it, &there)));
+        let space = RequestSpace::new(loss, &rules);
+        let (Some(action), Some(samples)) = (actions(class).next(), space.samples()) else {
+            return true;
+        };
+        home.set_action(action);
+        there.set_action(action);
+        samples.iter().any(|sample| {
+            space.serves(&mut home, sample, true)
+                && !space.serves(&mut there, sample, false)
+                && (there.authorize().deny)
+                    .is_some_and(|it| it.policy.place == there.key_policy.place)
+        })
+    })
+}
+
+/// Returns each Deny once for each new Allow, with the conditions of both.
+fn within_new_allows(
+    denies: &[Value],
+    class: ActionSet,
+    before: &CallerAccess,
+    after: &CallerAccess,
+) -> Option<Vec<Value>> {
+    let allows = after.about(class).filter(|it| it.effect == Effect::Allow);
+    let allows = allows.filter(|new| !before.about(class).any(|old| old.equals(new)));
+    let mut narrowed = Vec::new();
+    for (allow, deny) in allows.flat_map(|it| denies.iter().map(move |deny| (it, deny))) {
+        let mut both = deny.clone();
+        if allow.layer == PolicyLayer::Grant {
+            for (name, value) in allow.conditions.members().flat_map(|(_, it)| it.pairs()) {
+                let key = format!("kms:EncryptionContext:{name}");
+                document::set_condition(&mut both, "StringEquals", &key, value.into());
+            }
+        } else {
+            for line in document::lines(&allow.conditions) {
+                document::set_condition(&mut both, line.operator, line.name, line.values.clone());
+            }
+        }
+        narrowed.push(both);
+    }
+    (!narrowed.is_empty()).then_some(narrowed)
 }
 
 /// Returns a Condition block for the encryption context that a service has in the survivor.

@@ -16,8 +16,10 @@ use crate::{
     callers::WantedChange,
     deployment::Deployment,
     json::Lenient,
+    judge::{Judge, loss::Loss},
     mend::Change,
     risk::forecast::{Forecast, Risk},
+    traffic::Traffic,
 };
 
 impl Forecast {
@@ -39,19 +41,22 @@ impl Forecast {
                 Some((region, regional, Rc::new(aliases.collect())))
             });
             let regions = Vec::from_iter(regions);
+            let mut with_denies: BTreeMap<&Region, Vec<(kms_types::KeyArn, Difference)>> =
+                BTreeMap::new();
             let keys = home.keys.keys().chain(&home.unreadable_keys);
             for key in keys.filter(|it| it.is_multi_region()) {
                 let settings = settings(*account, *key, &regions);
                 if settings.len() < 2 || !settings.contains_key(lost.as_str()) {
                     continue;
                 }
-                let Ok(comparison) = KeyComparison::new(&key.to_string(), lost.as_str(), &settings)
+                let Ok(mut comparison) =
+                    KeyComparison::new(&key.to_string(), lost.as_str(), &settings)
                 else {
                     unknown.insert(*key, format!("{lost}: {TOO_LARGE}"));
                     continue;
                 };
                 for (region, ..) in &regions {
-                    match comparison.regions.get(region.as_str()) {
+                    match comparison.regions.remove(region.as_str()) {
                         None | Some(RegionVerdict::Same) => {}
                         Some(
                             RegionVerdict::Unknown { reason }
@@ -72,10 +77,32 @@ impl Forecast {
                                 account: *account,
                                 key: *key,
                             };
-                            differences
-                                .iter()
-                                .for_each(|it| self.add_gap(&arn, it, manual_fix));
+                            for difference in differences {
+                                match &difference {
+                                    Difference::Policy { missing, extra, .. }
+                                        if !has(missing, "Allow") && has(extra, "Deny") =>
+                                    {
+                                        with_denies
+                                            .entry(region)
+                                            .or_default()
+                                            .push((arn.clone(), difference));
+                                    }
+                                    _ => self.add_gap(&arn, &difference, manual_fix),
+                                }
+                            }
                         }
+                    }
+                }
+            }
+            // A Deny may only repeat what the lost Region refuses, as those of a fix do.
+            for (region, keys) in with_denies {
+                let both = deployment.account_with_everybody(*account, [lost, region]);
+                let (no_calls, loss) =
+                    (Traffic::default(), Loss::with_correct_clients(lost, region));
+                let judge = Judge::new(&both, &no_calls, &loss).ok();
+                for (arn, difference) in keys {
+                    if judge.as_ref().is_none_or(|it| it.may_deny_more(arn.key)) {
+                        self.add_gap(&arn, &difference, manual_fix);
                     }
                 }
             }
@@ -136,6 +163,12 @@ fn settings(
     copies.collect()
 }
 
+fn has(statements: &[Value], effect: &str) -> bool {
+    statements
+        .iter()
+        .any(|it| it.get("Effect").is_none_or(|it| it == effect))
+}
+
 /// Returns the kind, the cause and the words of a finding, and the change that would end it.
 fn gap(key: KeyId, difference: &Difference) -> Option<(Risk, Cause, String, Option<Change>)> {
     let access =
@@ -143,11 +176,6 @@ fn gap(key: KeyId, difference: &Difference) -> Option<(Risk, Cause, String, Opti
     let tags = |what: &str, change| {
         let what = format!("{what}, which policies may test");
         (Risk::TagsDiffer, Cause::KeyPolicy, what, change)
-    };
-    let has = |statements: &[Value], effect: &str| {
-        statements
-            .iter()
-            .any(|it| it.get("Effect").is_none_or(|it| it == effect))
     };
     Some(match difference {
         Difference::MissingAlias { name } => {

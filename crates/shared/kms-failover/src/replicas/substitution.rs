@@ -4,14 +4,14 @@
 //! service that calls KMS with its resource. Encryption contexts, tags and the caller's attributes
 //! are the same in every Region, whatever Region their values mention.
 
-use kms_policy::{ConditionTest, Policy, PolicyKind};
+use kms_policy::ConditionTest;
 use kms_types::{GrantOperation, Region};
 use serde_json::Value;
 use std::{collections::BTreeSet, ops::Range};
 use wildmatch::WildMatch;
 
 use crate::{
-    document::{inputs, policy_with_conditions},
+    document::{VERSION, inputs, may_cover, policy_with_conditions},
     replicas::policy::{as_list, statements_mut},
 };
 
@@ -179,7 +179,7 @@ fn depends_on_key_type(body: &Value) -> bool {
 /// Returns `false` only if the engine reads the statement's conditions, and none is wanted.
 fn may_test(statement: &Value, is_wanted: impl Fn(ConditionTest<'_>) -> bool) -> bool {
     statement.get("Condition").is_some_and(|block| {
-        policy_with_conditions("2012-10-17", block).is_none_or(|it| it.tests(0).any(is_wanted))
+        policy_with_conditions(VERSION, block).is_none_or(|it| it.tests(0).any(is_wanted))
     })
 }
 
@@ -187,29 +187,14 @@ fn may_test(statement: &Value, is_wanted: impl Fn(ConditionTest<'_>) -> bool) ->
 /// there.
 pub(crate) fn may_lock_out(deny: &Value, regions: [&str; 2]) -> bool {
     may_break_failover(deny, regions)
-        || depends_on_key_type(deny) && covers(deny, &["PutKeyPolicy"])
+        || depends_on_key_type(deny) && may_cover(deny, &["kms:PutKeyPolicy".into()])
 }
 
 /// Clients and AWS services can work with a grant alone, so its operations are those that they
 /// need.
 fn covers_client_action(statement: &Value) -> bool {
-    let operations = GrantOperation::ALL.iter().map(|it| it.as_str());
-    covers(statement, &Vec::from_iter(operations))
-}
-
-/// Returns `false` only if the statement is about none of the operations.
-fn covers(statement: &Value, operations: &[&str]) -> bool {
-    let mut actions = statement.as_object().cloned().unwrap_or_default();
-    actions.retain(|name, _| matches!(name.as_str(), "Effect" | "Action" | "NotAction"));
-    let has_none = actions.len() < 2;
-    actions.insert("Resource".into(), "*".into());
-    let document = serde_json::json!({ "Statement": actions }).to_string();
-    let Ok(policy) = Policy::parse(PolicyKind::Identity, &document) else {
-        return !has_none;
-    };
-    operations
-        .iter()
-        .any(|it| policy.covers_action(0, &format!("kms:{it}")))
+    let actions = GrantOperation::ALL.iter().map(|it| format!("kms:{it}"));
+    may_cover(statement, &Vec::from_iter(actions))
 }
 
 fn may_depend_on_region(body: &Value, regions: [&str; 2]) -> bool {

@@ -80,6 +80,10 @@ impl Forecast {
                 new.access = steps.into_iter().find_map(|it| it.access);
             }
         }
+        for finding in self.findings.iter_mut().filter(|it| it.keys.len() == 1) {
+            let key = finding.keys.first().map(ToString::to_string);
+            finding.fix = finding.fix.replace("KEY", &key.unwrap_or_default());
+        }
     }
 }
 
