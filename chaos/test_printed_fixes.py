@@ -124,7 +124,7 @@ class Account:
 
     def set_up(self, region):
         draw, kms = self.random, self.root[region]
-        managing = [f"kms:{start}*" for start in ("Create", "Describe", "Enable", "Disable", "Get", "List", "Put", "Tag")]
+        managing = [f"kms:{it}*" for it in ("Create", "Describe", "Enable", "Disable", "Get", "List", "Put", "Tag")]
         actions = "kms:*" if region == HOME or draw.random() < 0.5 else managing
         root = {"Effect": "Allow", "Principal": {"AWS": self.arn("root")}, "Action": actions, "Resource": "*"}
         kms.put_key_policy(KeyId=self.key, Policy=self.policy(root, False))

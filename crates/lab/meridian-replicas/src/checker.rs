@@ -61,7 +61,7 @@ impl ReplicaChecker {
         self.deployment
             .0
             .get(region)
-            .is_some_and(|model| model.owner(key).is_some())
+            .is_some_and(|model| model.holds(key))
     }
 
     /// Returns what keeps `callers` from decrypting the use's ciphertext in `survivor`.

@@ -27,7 +27,7 @@ use serde_json::json;
 use shell_words::quote;
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{key_target::api_bundle, target::Target};
+use super::target::{Target, api_bundle};
 use crate::failure::Failure;
 
 /// The command has done its work by then, and a runbook waits for it.
@@ -40,8 +40,8 @@ pub(crate) struct ForecastArgs {
     /// Predict what fails if this Region is lost, or each Region in turn. Changes nothing.
     #[arg(long, value_name = "REGION", conflicts_with = "region")]
     pub(super) if_lost: Option<Option<Region>>,
-    /// The KMS endpoint of one Region, or of all, for a printed `meridian key diff`; may be repeated
-    /// [default: the leaders' API addresses].
+    /// The KMS endpoint of one Region, or of all, for a printed `meridian key diff`; may be
+    /// repeated [default: the leaders' API addresses].
     #[arg(long, value_name = "[REGION=]URL", requires = "if_lost")]
     #[arg(value_parser = kms_client::read_endpoint)]
     endpoint: Vec<(Option<String>, String)>,

@@ -28,10 +28,10 @@ use crate::{
     operate::{
         audit::{Asked, Place},
         forecast::api_urls,
-        key_target::{api_bundle, local_root},
+        key_target::local_root,
         patience::patiently,
         query_error::ListError,
-        target::Target,
+        target::{Target, api_bundle},
     },
 };
 

@@ -9,9 +9,9 @@ use meridian_local::{
     credentials::root_credential,
     layout::{Cluster, DataDir},
 };
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use super::forecast::api_urls;
+use super::{forecast::api_urls, target::api_bundle};
 use crate::failure::Failure;
 
 /// A command's own flags, and those for its target.
@@ -63,11 +63,4 @@ pub(super) fn local_root(dir: &DataDir, cluster: &Cluster) -> Result<AwsEnvironm
         ("AWS_SECRET_ACCESS_KEY", root.secret_access_key),
     ])
     .with(region.map(|it| ("AWS_REGION", it.name.as_str()))))
-}
-
-/// Returns the CA bundle of an operator directory, unless the user has chosen one.
-pub(super) fn api_bundle(folder: &Path, environment: &AwsEnvironment) -> Option<String> {
-    let bundle = folder.join("api-ca.pem");
-    (bundle.exists() && environment.get("AWS_CA_BUNDLE").is_none())
-        .then(|| bundle.display().to_string())
 }

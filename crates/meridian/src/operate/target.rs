@@ -8,6 +8,7 @@ use clap::{
     parser::ValueSource,
 };
 use kms_admin::{access::Access, operator::Operator};
+use kms_client::AwsEnvironment;
 use kms_types::Region;
 use meridian_local::{
     commands::flags::{DirArgs, OPERATOR_VARIABLE},
@@ -17,7 +18,7 @@ use meridian_local::{
 use std::{
     ffi::OsStr,
     fmt,
-    path::{self, PathBuf},
+    path::{self, Path, PathBuf},
 };
 
 use crate::failure::Failure;
@@ -89,6 +90,13 @@ impl Target {
             ],
         }
     }
+}
+
+/// Returns the CA bundle of an operator directory, unless the user has chosen one.
+pub(super) fn api_bundle(folder: &Path, environment: &AwsEnvironment) -> Option<String> {
+    let bundle = folder.join("api-ca.pem");
+    (bundle.exists() && environment.get("AWS_CA_BUNDLE").is_none())
+        .then(|| bundle.display().to_string())
 }
 
 /// Returns the Region that a key or an alias names, if it is given as an ARN.

@@ -58,6 +58,13 @@ impl RegionModel {
         Some(*id)
     }
 
+    /// Returns `true` if the Region has the key, and has not been evicted from it.
+    pub fn holds(&self, key: KeyId) -> bool {
+        let mut copies = self.accounts.values().filter_map(|it| it.keys.get(&key));
+        let is_evicted = key.is_multi_region() && copies.any(|it| it.state == "Unavailable");
+        self.owner(key).is_some() && !is_evicted
+    }
+
     /// Returns the policies of a user or a role, with those of its groups and its boundary.
     pub(crate) fn policies_of(&self, arn: &str) -> Vec<&Value> {
         let Some(own) = self.identities.get(arn) else {

@@ -286,6 +286,8 @@ pub struct Plan<'a> {
     policies: BTreeMap<Place, EditedPolicy>,
     /// The obstacles whose mends change access to each key. They all need its new Denies.
     by_key: HashMap<KeyId, Vec<usize>>,
+    /// The same, by obstacle.
+    key_of: HashMap<usize, KeyId>,
     obstacles: usize,
 }
 
@@ -298,6 +300,7 @@ impl<'a> Plan<'a> {
             changes: HashMap::new(),
             policies: BTreeMap::new(),
             by_key: HashMap::new(),
+            key_of: HashMap::new(),
             obstacles: 0,
         }
     }
@@ -316,7 +319,8 @@ impl<'a> Plan<'a> {
         };
         let mut denies = denies.unwrap_or_else(|reason| {
             for obstacle in obstacles.iter_mut().filter(|it| it.mend.key().is_some()) {
-                let (fact, reason) = (obstacle.fact.clone(), reason.clone());
+                let fact = obstacle.fact.clone();
+                let reason = reason.clone();
                 obstacle.mend = Change::Withheld { fact, reason }.into();
             }
             Vec::new()
@@ -324,6 +328,7 @@ impl<'a> Plan<'a> {
         for obstacle in obstacles {
             if let Some(key) = obstacle.mend.key() {
                 self.by_key.entry(key).or_default().push(self.obstacles);
+                self.key_of.insert(self.obstacles, key);
                 denies
                     .drain(..)
                     .for_each(|it| self.record(Mend::Edit(it), obstacle.cause));

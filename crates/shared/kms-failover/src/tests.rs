@@ -458,6 +458,28 @@ fn an_evicted_replica_returns_only_after_it_has_the_denies() {
     let commands = Vec::from_iter(steps.iter().map(|it| it.commands.concat()));
     assert!(commands[0].contains("put-key-policy") && commands[0].contains("Deny"));
     assert!(commands[1].contains("Unavailable") && commands[1].contains("replicate-key"));
+    let mut copies = copies;
+    copies[0].1["policy"]["Statement"][1]["Condition"] =
+        json!({ "StringEquals": { "aws:RequestedRegion": OTHER } });
+    let steps = planned(
+        &deployment(&[], &copies),
+        Change::Replica {
+            key: KEY.parse().unwrap(),
+        },
+    );
+    assert!(is_withheld(&steps, "legal duty"), "{steps:?}");
+}
+
+#[test]
+fn a_replica_is_not_enabled_for_a_federated_user_that_only_it_names() {
+    let mut replica = key_with("state", json!("Disabled"));
+    let bob = "arn:aws:sts::111122223333:federated-user/bob";
+    replica["grants"] = json!([{ "GranteePrincipal": bob, "Operations": ["Decrypt"] }]);
+    let steps = planned(
+        &deployment(&[], &[(HOME, key(&[])), (OTHER, replica)]),
+        enabling(),
+    );
+    assert!(is_withheld(&steps, "federated user"), "{steps:?}");
 }
 
 #[test]
@@ -525,7 +547,7 @@ fn new_denies(found: &CallerForecast) -> Vec<Value> {
 
 #[test]
 fn a_session_that_the_key_names_gets_its_own_denies_and_not_those_of_its_role() {
-    let other = SESSION.replace("job", "other");
+    let other = SESSION.replace("job", "session");
     let mut deny = denying_key()["policy"]["Statement"][1].clone();
     deny["Principal"] = json!({ "AWS": other });
     let found = replay_one(&deployment(
@@ -546,7 +568,7 @@ fn a_session_that_the_key_names_gets_its_own_denies_and_not_those_of_its_role() 
     };
     let steps = planned(&deployment(&[by_tag], &copies), tag);
     assert!(
-        steps[0].commands[0].contains(r#""StringNotLike":{"aws:userid":["*:other"]}"#),
+        steps[0].commands[0].contains(r#""StringNotLike":{"aws:userid":["*:session"]}"#),
         "{steps:?}"
     );
 }
@@ -626,7 +648,8 @@ fn the_placeholder_for_a_key_is_never_part_of_a_name() {
         (HOME, key_with("tags", json!({ "API_KEY": "a" }))),
         (OTHER, key(&[])),
     ];
-    let (both, lost) = (deployment(&[], &copies), HOME.parse().unwrap());
+    let both = deployment(&[], &copies);
+    let lost = HOME.parse().unwrap();
     let mut found = Forecast::default();
     found.add_replica_gaps(&both, &lost, "");
     let replayed = forecast(

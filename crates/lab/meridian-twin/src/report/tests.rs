@@ -152,7 +152,7 @@ fn a_caller_of_another_account_may_stop_and_is_never_fine() {
     let shared = policy(json!({ "Principal": { "AWS": "444455556666" } }));
     f.call["principal"] = json!("arn:aws:iam::444455556666:root");
     f.key(LOST)["policy"] = shared.clone();
-    f.stops("key-policy", "444455556666");
+    f.stops("key-policy", "No command is proposed");
     f.key(TO)["policy"] = shared;
     f.is_not_judged("own policies are in another account");
 }

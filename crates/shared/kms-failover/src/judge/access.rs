@@ -154,7 +154,8 @@ impl CallerAccess {
                 for (block, line) in
                     written.flat_map(|it| found.open.iter().map(move |line| (it, line)))
                 {
-                    let (operator, name) = (line.operator(), line.name());
+                    let operator = line.operator();
+                    let name = line.name();
                     let values = block.at(operator).at(name).clone();
                     crate::document::set_condition(&mut conditions, operator, name, values);
                 }

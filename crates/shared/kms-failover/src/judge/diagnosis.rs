@@ -183,7 +183,8 @@ impl<'f, 'a> Diagnosis<'f, 'a> {
     /// Returns an Allow for this action on this replica, with the conditions of `model`. Those on
     /// the Region have nothing left to say there.
     fn mirrored(&self, model: &Cited, place: &Place) -> Value {
-        let (before, after) = (self.failover.before, &self.after);
+        let before = self.failover.before;
+        let after = &self.after;
         let loss = self.failover.judge.loss;
         let free = translate(
             &for_any_key(&model.portable()),

@@ -240,12 +240,23 @@ impl KeyDraft {
         change: &Change,
         affected: &mut Affected,
     ) -> Result<(), Withholding> {
-        let Some(key) = &mut self.key else {
+        let copy = || {
             let copy = judge.copy_of(original, origin, &self.arn)?;
-            if judge.denies_region((origin, original), (&self.arn, &copy))? {
-                return Err(Withholding::DeniesSurvivor);
+            match judge.denies_region((origin, original), (&self.arn, &copy))? {
+                true => Err(Withholding::DeniesSurvivor),
+                false => Ok(copy),
             }
-            self.key = Some(copy);
+        };
+        if matches!(change, Change::Replica { .. })
+            && self
+                .key
+                .as_ref()
+                .is_some_and(|it| it.state == "Unavailable")
+        {
+            copy()?;
+        }
+        let Some(key) = &mut self.key else {
+            self.key = Some(copy()?);
             self.aliases.extend(change.new_alias());
             affected.is_everybody = true;
             return Ok(());

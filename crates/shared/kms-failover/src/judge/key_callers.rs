@@ -121,9 +121,10 @@ pub(super) fn everybody(
             role.account, role.name
         )),
         PrincipalPattern::Service(name) => Some(name.clone()),
-        PrincipalPattern::FederatedUser { .. }
-        | PrincipalPattern::Federated(_)
-        | PrincipalPattern::CanonicalUser(_) => None,
+        PrincipalPattern::FederatedUser { account, name } => {
+            Some(format!("arn:aws:sts::{account}:federated-user/{name}"))
+        }
+        PrincipalPattern::Federated(_) | PrincipalPattern::CanonicalUser(_) => None,
     });
     // A statement for everybody may name its callers in a condition.
     let tested = policy.tested_values(OTHER_ACCOUNT);
@@ -211,7 +212,7 @@ pub(super) fn deny_statements(
     named.chain(of_arns).collect()
 }
 
-/// Returns a Deny for federated sessions: about `key` for an IAM policy, or else for a key's policy.
+/// Returns a Deny for federated sessions. Only one for an IAM policy needs the `key`.
 pub(super) fn federated_deny(set: ActionSet, mut conditions: Value, key: Option<&KeyArn>) -> Value {
     document::set_condition(
         &mut conditions,

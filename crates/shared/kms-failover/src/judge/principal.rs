@@ -8,6 +8,9 @@ use crate::{
     traffic::Call,
 };
 
+/// No session can have this name, so no policy names it.
+pub(super) const ANY_SESSION: &str = "#";
+
 /// None for a role or user that the account does not have, and for other kinds of caller.
 pub(super) fn principal(own: &Account, call: &Call) -> Option<Principal> {
     if call.is_service_principal() {
@@ -26,7 +29,7 @@ pub(super) fn principal(own: &Account, call: &Call) -> Option<Principal> {
         None if IamName::of(&call.principal).is_internal_role() => String::new(),
         None => return None,
     };
-    let session = call.session.as_deref().unwrap_or("session").to_owned();
+    let session = call.session.as_deref().unwrap_or(ANY_SESSION).to_owned();
     match kind {
         "root" => Some(Principal::Root { account }),
         "user" => Some(Principal::User(UserPrincipal {

@@ -171,7 +171,7 @@ impl<'a> Replay<'a> {
     pub(super) fn federate(&mut self) {
         self.caller.principal = Principal::FederatedUser {
             account: self.caller.principal.account(),
-            name: "session".into(),
+            name: super::principal::ANY_SESSION.into(),
         };
         self.call.principal = self.caller.principal.arn();
     }

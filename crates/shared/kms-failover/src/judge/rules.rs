@@ -147,7 +147,7 @@ impl CallerChange<'_> {
             .chain([statement("Allow", &Value::Null)])
             .collect();
         let document = document::with_statements(&Value::Null, statements);
-        // As a guardrail they decide as they will in the key policy, which need not be parsed again.
+        // As a guardrail they decide as in the key policy, which need not be parsed again.
         let denies = Compiled::new(Place::Key(self.after.call.key.clone()), document);
         let (Ok(denies), Some(samples)) = (denies, space.samples()) else {
             return Some(Withholding::Undecided { caller });

@@ -74,6 +74,8 @@ pub enum Doubt {
     AliasMoved,
     #[error("the caller is not a current role or user of the account")]
     UnknownCaller,
+    #[error("the key names a federated user, whose policies are not known")]
+    FederatedUser,
     #[error("this account allows the call, but the caller's own policies are in another account")]
     ForeignCaller,
     #[error("{place} cannot be evaluated: {why}")]

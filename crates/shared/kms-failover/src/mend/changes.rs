@@ -15,7 +15,7 @@ use crate::{
     traffic::Pool,
 };
 
-const IMPORT: &str = "Import the same material there, from a copy outside the lost Region: `aws kms \
+pub(super) const IMPORT: &str = "Import the same material there, from a copy outside the lost Region: `aws kms \
                       get-parameters-for-import`, then `import-key-material`.";
 
 impl Plan<'_> {

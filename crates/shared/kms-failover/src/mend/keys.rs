@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::{
     Change, Plan, Step,
+    changes::IMPORT,
     guard::{require_policy, set_policy, unless},
     stand_in,
     syntax::{Cli, Resource, literal},
@@ -103,8 +104,15 @@ impl Plan<'_> {
                 .flag("region", primary)
                 .flag("replica-region", to)
                 .flag("key-id", id);
+            let state = state_of(to, &id.to_string());
+            let is_enabled = format!(
+                "{{ {state} | grep -q Enabled || {{ echo 'the replica is not enabled: check again' >&2; false; }}; }}"
+            );
+            let mut commands = vec![unless(is_back, command), wait_for(to, &id.to_string())];
+            commands.extend((!key.is_imported()).then_some(is_enabled));
             return Some(Step {
-                commands: vec![unless(is_back, command), wait_for(to, &id.to_string())],
+                commands,
+                by_hand: key.is_imported().then(|| IMPORT.into()),
                 ..step
             });
         }
@@ -221,7 +229,9 @@ pub(super) fn policy_of(region: &Region, key: &str) -> String {
 /// A replica takes no grant while it is being created, and the CLI has no waiter for it.
 fn wait_for(region: &Region, key: &str) -> String {
     let state = state_of(region, key);
-    format!("for _ in $(seq 30); do {state} | grep -qv Creating && break; sleep 2; done")
+    format!(
+        "for _ in $(seq 30); do {state} 2>/dev/null | grep -qv Creating && break; sleep 2; done"
+    )
 }
 
 /// Returns the command that prints a key's state. `key` is a word of the shell.

@@ -1,6 +1,7 @@
 //! Mends that put a policy: the document as it was read, with all its edits.
 
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 use super::{
     EditedPolicy, Plan, Step, StepStage,
@@ -33,19 +34,25 @@ impl Plan<'_> {
         }
         let mut checks = Vec::new();
         let mut resources = Vec::new();
-        for (place, policy) in self.policies.iter().filter(|it| it.1.reasons.adds_deny) {
-            if let Place::Key(arn) = place
-                && self.exists(arn)
-                && let Some(own) = self.by_key.get(&arn.key)
-                && step
-                    .obstacles
-                    .iter()
-                    .any(|it| own.binary_search(it).is_ok())
-            {
-                let get = policy_of(&arn.region, &arn.key.to_string());
-                checks.push(set_policy(&acceptable(&policy.intended)));
-                checks.push(require_policy(get));
-                resources.push(Resource::new(KEY_POLICY, arn.key));
+        let keys = step.obstacles.iter().filter_map(|it| self.key_of.get(it));
+        for key in BTreeSet::from_iter(keys) {
+            let arn = self.account.key_arn(&self.loss.to, *key);
+            let edited = self.policies.get(&Place::Key(arn.clone()));
+            let needed = match self.exists(&arn) {
+                true => edited
+                    .filter(|it| it.reasons.adds_deny)
+                    .map(|it| (acceptable(&it.intended), Resource::new(KEY_POLICY, key))),
+                // Somebody may have made the replica in another way.
+                false => self
+                    .drafts
+                    .policy(&arn)
+                    .cloned()
+                    .zip(self.new_replica(*key)),
+            };
+            if let Some((policy, resource)) = needed {
+                checks.push(set_policy(&policy));
+                checks.push(require_policy(policy_of(&arn.region, &key.to_string())));
+                resources.push(resource);
             }
         }
         step.commands.splice(..0, checks);

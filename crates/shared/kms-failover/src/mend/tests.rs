@@ -339,10 +339,11 @@ impl World {
             .into_iter()
             .any(has);
         let policy = policies.pop_if(|_| puts_policy);
-        if policies
-            .iter()
-            .any(|required| self.copies[OTHER].0.policy != *required)
-        {
+        if policies.iter().any(|required| {
+            self.copies
+                .get(OTHER)
+                .is_none_or(|it| it.0.policy != *required)
+        }) {
             return;
         }
         let tags = after("--tags").map(json).unwrap_or(json!([]));

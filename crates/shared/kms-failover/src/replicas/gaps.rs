@@ -15,6 +15,7 @@ use crate::{
     account::{Key, Regional},
     callers::WantedChange,
     deployment::Deployment,
+    document::{for_variables, statements},
     json::Lenient,
     judge::{Judge, loss::Loss},
     mend::Change,
@@ -79,9 +80,12 @@ impl Forecast {
                             };
                             for difference in differences {
                                 match &difference {
-                                    Difference::Policy { missing, extra, .. }
-                                        if !has(missing, "Allow") && has(extra, "Deny") =>
-                                    {
+                                    Difference::Policy {
+                                        missing,
+                                        extra,
+                                        expected,
+                                        ..
+                                    } if only_adds_denies(missing, extra, expected) => {
                                         with_denies
                                             .entry(region)
                                             .or_default()
@@ -97,8 +101,8 @@ impl Forecast {
             // A Deny may only repeat what the lost Region refuses, as those of a fix do.
             for (region, keys) in with_denies {
                 let both = deployment.account_with_everybody(*account, [lost, region]);
-                let (no_calls, loss) =
-                    (Traffic::default(), Loss::with_correct_clients(lost, region));
+                let no_calls = Traffic::default();
+                let loss = Loss::with_correct_clients(lost, region);
                 let judge = Judge::new(&both, &no_calls, &loss).ok();
                 for (arn, difference) in keys {
                     if judge.as_ref().is_none_or(|it| it.may_deny_more(arn.key)) {
@@ -163,6 +167,15 @@ fn settings(
     copies.collect()
 }
 
+fn only_adds_denies(missing: &[Value], extra: &[Value], expected: &Value) -> bool {
+    // The element without an effect is the version, which a fix raises for its variables.
+    let has_version_effect = |it: &Value| for_variables(&Value::Null, it) != *it;
+    let version_matters = statements(expected).iter().any(has_version_effect);
+    let mut missing = missing.iter();
+    !missing.any(|it| it.get("Effect").map_or(version_matters, |it| it == "Allow"))
+        && has(extra, "Deny")
+}
+
 fn has(statements: &[Value], effect: &str) -> bool {
     statements
         .iter()
@@ -218,7 +231,8 @@ fn gap(key: KeyId, difference: &Difference) -> Option<(Risk, Cause, String, Opti
             expected,
             actual: None,
         } => {
-            let (name, value) = (name.clone(), expected.clone());
+            let name = name.clone();
+            let value = expected.clone();
             tags("lacks a tag", Some(Change::Tag { key, name, value }))
         }
         Difference::Tag { .. } => tags("has another value for a tag", None),

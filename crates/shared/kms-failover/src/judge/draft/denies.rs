@@ -1,12 +1,12 @@
 //! Finds the Denies that a change of a key needs, caller by caller, and those that go too far.
 
-use kms_policy::PrincipalPattern;
 use kms_types::KeyId;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Affected, FailedCall, KeyDraft};
 use crate::{
+    account::IamName,
     judge::{
         Judge,
         access::{ActionSet, action_set},
@@ -67,15 +67,6 @@ impl KeyDraft {
             policy,
             statement,
         };
-        // The user whose policies limit such a session is not known.
-        let is_federated =
-            |it: &PrincipalPattern| matches!(it, PrincipalPattern::FederatedUser { .. });
-        if affected.is_everybody
-            && self.key.is_some()
-            && policy.named.policy.principals().any(is_federated)
-        {
-            return Err(Doubt::UnknownCaller.into());
-        }
         let present = Self::present(judge, after.arn.clone());
         let is_in_use = present
             .key
@@ -143,7 +134,17 @@ impl KeyDraft {
             .iter()
             .filter(|_| affected.is_everybody)
             .chain(&affected.named);
-        Ok(KeyCaller::all(judge, wanted, &known))
+        let callers = KeyCaller::all(judge, wanted, &known);
+        // Nothing shows whose policies limit a federated user that a key names.
+        let names_federated = known
+            .iter()
+            .any(|it| IamName::of(it).kind == "federated-user");
+        let may_affect = affected.is_everybody || callers.iter().any(|it| it.is_federated);
+        match names_federated && may_affect && Self::present(judge, self.arn.clone()).key.is_some()
+        {
+            true => Err(Doubt::FederatedUser),
+            false => Ok(callers),
+        }
     }
 
     /// Returns a request of the caller for the key at `home`, and the same for this one.
