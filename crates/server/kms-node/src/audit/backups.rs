@@ -14,11 +14,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io::{Cursor, Read, SeekFrom, Write},
     pin::pin,
-    sync::Arc,
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::{
-    sync::Notify,
+    sync::{Mutex, Notify, OwnedMutexGuard},
     time::{Instant, sleep, timeout_at},
 };
 
@@ -55,6 +55,23 @@ pub(crate) struct AuditBackups {
     pub(crate) tls: CurrentTls,
     /// Asks for a check of all full files.
     pub(crate) has_lost_segments: Notify,
+    pub(crate) file_locks: FileLocks,
+}
+
+/// Keeps two tasks from both finding a part of a full file missing, and storing it twice.
+#[derive(Default)]
+pub(crate) struct FileLocks(Mutex<BTreeMap<String, Weak<Mutex<()>>>>);
+
+impl FileLocks {
+    async fn lock(&self, file: &str) -> OwnedMutexGuard<()> {
+        let mut locks = self.0.lock().await;
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let entry = locks.entry(stem(file)).or_default();
+        let lock = entry.upgrade().unwrap_or_default();
+        *entry = Arc::downgrade(&lock);
+        drop(locks);
+        lock.lock_owned().await
+    }
 }
 
 /// How far the newest records are stored.
@@ -101,6 +118,7 @@ impl AuditBackups {
 
     /// Reads a full file's segments back, and writes what they lack.
     pub(crate) async fn store_verified(&self, file: &FullFile) -> Result<(), BoxError> {
+        let _lock = self.file_locks.lock(file.name()).await;
         let mut intact = Vec::new();
         for segment in self.segments_of(file.name()).await? {
             let mut input = self.location().read(&segment.to_string()).await?;
@@ -216,8 +234,7 @@ impl AuditBackups {
                     .map(|all| Vec::from_iter(all.into_iter().rev().take_while(is_new)))
             };
             for file in blocking(list).await??.iter().rev() {
-                self.complete(file, self.segments_of(file.name()).await?)
-                    .await?;
+                self.store_full(file).await?;
             }
             progress.records_in_full_files = records_in_full_files;
         }
@@ -247,8 +264,7 @@ impl AuditBackups {
             let checked = async {
                 for file in blocking(move || audit.full_files()).await??.iter().rev() {
                     let began = Instant::now();
-                    self.complete(file, self.segments_of(file.name()).await?)
-                        .await?;
+                    self.store_full(file).await?;
                     sleep(began.elapsed() * BACKLOG_PAUSE_FACTOR).await;
                 }
                 Ok::<_, BoxError>(())
@@ -268,6 +284,12 @@ impl AuditBackups {
         Ok(Vec::from_iter(
             listed.iter().filter_map(|it| SegmentName::parse(&it.name)),
         ))
+    }
+
+    async fn store_full(&self, file: &FullFile) -> Result<(), BoxError> {
+        let _lock = self.file_locks.lock(file.name()).await;
+        self.complete(file, self.segments_of(file.name()).await?)
+            .await
     }
 
     /// Writes the part of a full file that the `listed` segments lack.
@@ -365,4 +387,20 @@ async fn find_chain(
     let find =
         move || matching_chain(listed, &mut *lines, length_bytes).map(|chain| (lines, chain));
     Ok(blocking(find).await??)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[tokio::test]
+    async fn a_task_waits_only_for_one_that_stores_the_same_file() {
+        let locks = FileLocks::default();
+        let held = locks.lock("audit-1-a.jsonl").await;
+        assert!(locks.lock("audit-1-a.jsonl").now_or_never().is_none());
+        assert!(locks.lock("audit-1-b.jsonl").now_or_never().is_some());
+        drop(held);
+        assert!(locks.lock("audit-1-a.jsonl").now_or_never().is_some());
+    }
 }

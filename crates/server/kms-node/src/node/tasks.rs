@@ -208,6 +208,7 @@ impl Node {
                 plan,
                 tls: self.certificates.tls.clone(),
                 has_lost_segments: Default::default(),
+                file_locks: Default::default(),
             })
         });
         if let Some(backups) = audit_backups.clone() {
