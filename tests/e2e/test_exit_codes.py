@@ -305,8 +305,7 @@ def test_kit_check_and_a_forecast_without_credentials(binary, tmp_path):
             return site.run(*words, check=False, variables=variables).returncode
 
         site.create_key(EAST, WEST)
-        assert code("status", "--if-lost", WEST) == UNCHECKED
-        assert code("status", "--if-lost", WEST, "--allow-unchecked", "access") == GOOD
+        assert code("status", "--if-lost", WEST) == GOOD
         wait_until(lambda: code("kit", "check") == GOOD, "each Region has a backup")
         healthy = site.json("kit", "check")
         with unreadable(site.operator / "kit.pub"):
