@@ -415,7 +415,7 @@ def test_terraform_mends_everything_and_destroys_nothing(aws, tmp_path):
     changes = json.loads(tofu("show", "-json", "plan"))["resource_changes"]
     actions = collections.Counter(action for change in changes for action in change["change"]["actions"])
     print(f"plan: {actions}")
-    assert set(actions) == {"create", "update"}
+    assert set(actions) == {"create"}
     tofu("apply", "plan")
     # The state of a key is no resource of its own.
     for mend in mended.report["mends"]:
