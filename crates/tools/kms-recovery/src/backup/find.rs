@@ -154,7 +154,22 @@ impl BackupSource {
             .collect())
     }
 
+    /// Lists again if a file is gone before its header is read: a newer one has replaced it.
     async fn files(
+        &self,
+        catalog: &mut Catalog,
+        region: Option<&Region>,
+    ) -> Result<Vec<BackupFile>, RestoreError> {
+        for _ in 1..MAX_ATTEMPTS {
+            let files = self.list(catalog, region).await?;
+            if files.iter().all(|it| it.header != Err(FileError::Removed)) {
+                return Ok(files);
+            }
+        }
+        self.list(catalog, region).await
+    }
+
+    async fn list(
         &self,
         catalog: &mut Catalog,
         region: Option<&Region>,

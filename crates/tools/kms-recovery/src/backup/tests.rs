@@ -413,6 +413,32 @@ async fn writers_that_choose_the_same_name_at_once_both_succeed() {
 }
 
 #[tokio::test]
+async fn a_location_is_not_empty_because_its_only_backup_is_replaced_after_the_listing() {
+    let site = Site::new();
+    let mut writer = site.writer();
+    writer
+        .write_whole(site.log.applied(), new_domain_keys())
+        .await
+        .unwrap();
+    let listed = site.archive.list().await.unwrap();
+    let source = BackupSource {
+        archive: site.archive.clone(),
+        name: None,
+    };
+    let mut headers = std::pin::pin!(source.headers());
+    // The listing runs on another thread, and the headers are read only at the next poll.
+    let early = futures::poll!(&mut headers);
+    tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    let dir = site.dir.path();
+    fs::rename(dir.join(&listed[0].name), dir.join("newer.backup")).unwrap();
+    let found = match early {
+        std::task::Poll::Ready(found) => found,
+        std::task::Poll::Pending => headers.await,
+    };
+    assert_eq!(found.unwrap().len(), 1);
+}
+
+#[tokio::test]
 async fn an_excluded_region_writes_no_backup() {
     let mut site = Site::new();
     let mut writer = site.writer();
