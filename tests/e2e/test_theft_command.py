@@ -1,12 +1,14 @@
 """After `meridian theft`, nothing that was stolen works, apart from what the command lists."""
 
 import configparser
+import datetime
 import itertools
 import json
 import shutil
 
 import pytest
 
+from compat.stored.clock import Clock
 from harness.cluster import wait_until
 from harness.deliveries import assert_decrypts, follow, key_lines, steal
 from harness.production import EAST, WEST, WITNESS, Production, install, outcome, until
@@ -89,6 +91,19 @@ def test_one_command_locks_out_a_stolen_node_and_its_repetition_ends_the_session
     for region in site.data_regions():
         until("UnrecognizedClientException", site.kms(region, session).list_keys)
     assert "already exists" in site.fails(*theft(site, site.nodes[0])[0][:-3], output, "--confirm", f"{EAST}/1")
+
+
+def test_a_primary_whose_clocks_are_behind_rotates_after_the_date_of_the_rekey(binary, tmp_path, monkeypatch):
+    with Production(tmp_path, {EAST: 3, WEST: 1}) as site:
+        site.create_key(WEST, EAST)
+        site.kill(EAST)
+        ahead = Clock.starting_at(Clock().now() + datetime.timedelta(seconds=10), tmp_path)
+        with monkeypatch.context() as patch:
+            for name, value in ahead.environment.items():
+                patch.setenv(name, value)
+            site.start(*site.of(EAST))
+        command, _ = theft(site, steal(site, site.of(EAST)[1]))
+        assert "key-material" not in listed(site.json(*command))
 
 
 def test_a_majority_is_enough_and_a_repetition_serves_the_others(binary, tmp_path):

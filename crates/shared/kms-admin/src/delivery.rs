@@ -2,8 +2,9 @@
 
 use kms_region::OrderedAction;
 use kms_rootkey::Seal;
-use kms_types::{KeyId, NodeId};
+use kms_types::{KeyId, NodeId, Region, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use zeroize::Zeroizing;
 
 use crate::admin_messages::Member;
@@ -41,6 +42,8 @@ pub enum Delivery {
     RotateExposedKeys {
         /// The last key of the previous delivery.
         after: Option<KeyId>,
+        /// For each robbed Region, the date up to which it takes material for stolen.
+        until: BTreeMap<Region, Timestamp>,
     },
 }
 

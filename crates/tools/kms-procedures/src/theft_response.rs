@@ -13,7 +13,7 @@ use kms_admin::{
     node_file::Role,
     pins::{PinStore, Pins},
 };
-use kms_failover::risk::secrets::SecretKind;
+use kms_failover::risk::{exposure::ExposedUntil, secrets::SecretKind};
 use kms_os::{error::io_error, file::read_to_string};
 use kms_state::TheftId;
 use kms_types::{NodeId, Region};
@@ -368,8 +368,8 @@ impl TheftResponse<'_> {
         report
             .remainders
             .extend(plan::unchecked(&exposed, "every exposed key is rotated"));
-        for region in exposed.regions_with(&[SecretKind::KeyMaterial]) {
-            match rotate_exposed(access, kit, region).await {
+        for region in exposed.regions_to_rotate() {
+            match rotate_exposed(access, kit, region, &exposed.until).await {
                 Ok(0) => {}
                 Ok(count) => report
                     .steps
@@ -489,6 +489,7 @@ async fn rotate_exposed(
     access: &Access,
     kit: &Kit,
     region: &Region,
+    until: &ExposedUntil,
 ) -> Result<u64, ProcedureError> {
     let status = leader_status(access, Some(region)).await?;
     let leader = status.members.iter().find(|it| it.node == status.node);
@@ -498,9 +499,9 @@ async fn rotate_exposed(
     let mut left = 0;
     let mut after = None;
     loop {
-        let reply = leader
-            .send(kit, &Delivery::RotateExposedKeys { after })
-            .await?;
+        let until = until.clone();
+        let delivery = Delivery::RotateExposedKeys { after, until };
+        let reply = leader.send(kit, &delivery).await?;
         rotated += reply.rotated;
         left += reply.not_rotated;
         after = reply.next.parse().ok();

@@ -6,10 +6,13 @@ use kms_admin::{
     access::Access,
     admin_messages::{ExposuresReply, ExposuresRequest, NodeStatus},
 };
-use kms_failover::risk::secrets::{INVENTORY, SecretEntry, SecretKind, StolenFile, is_named};
+use kms_failover::risk::{
+    exposure::ExposedUntil,
+    secrets::{INVENTORY, SecretEntry, SecretKind, StolenFile, is_named},
+};
 use kms_os::table::escape_text;
 use kms_state::{Level, RegionRole, TheftId};
-use kms_types::Region;
+use kms_types::{Region, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::orders::Responders;
@@ -30,6 +33,8 @@ pub struct Exposures {
     pub unchecked: BTreeSet<String>,
     /// For each data Region that responded, the names that it has recorded below feature level 8.
     notices: BTreeMap<Region, BTreeSet<String>>,
+    /// What the robbed Regions say about the dates of stolen material.
+    pub(crate) until: ExposedUntil,
     /// Whether nobody has reported a theft.
     pub is_assumed: bool,
 }
@@ -301,6 +306,12 @@ impl Exposures {
             .contains(region)
     }
 
+    /// A robbed replica may list material that its primary does not, so each data Region is asked.
+    pub(crate) fn regions_to_rotate(&self) -> impl Iterator<Item = &Region> {
+        let is_listed = !self.regions_with(&[SecretKind::KeyMaterial]).is_empty();
+        self.notices.keys().filter(move |_| is_listed)
+    }
+
     pub(crate) fn regions_with(&self, kinds: &[SecretKind]) -> BTreeSet<&Region> {
         let found = self
             .found
@@ -376,6 +387,8 @@ impl Exposures {
                     Ok(reply) => {
                         needs_every_node |= !reply.thefts.is_empty() || !reply.notices.is_empty();
                         all.responders.insert(region.clone());
+                        let until = reply.exposed_until_ms.map(Timestamp::from_millis);
+                        all.until.extend(until.map(|it| (region.clone(), it)));
                         all.has_ordered_report |= !reply.thefts.is_empty();
                         match serving.is_witness {
                             true => at_witnesses.extend(reply.thefts),

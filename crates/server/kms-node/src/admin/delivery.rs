@@ -7,7 +7,7 @@ use kms_admin::{
 };
 use kms_crypto::RootKey;
 use kms_engine::entropy::OsEntropy;
-use kms_failover::risk::exposure::{keys_to_rotate, lockout_time};
+use kms_failover::risk::exposure::{ExposedUntil, keys_to_rotate, lockout_time};
 use kms_ops::iam::{ConfiguredSecret, SecretStanding};
 use kms_os::error::explain;
 use kms_rootkey::{RootKeys, Seal};
@@ -25,6 +25,8 @@ use crate::keys::configured_secrets::marker_name;
 const KEYS_PER_DELIVERY: usize = 200;
 /// Regions hear each other every second, and an active one ticks as often.
 const LOCKOUT_WAIT: Duration = Duration::from_secs(5);
+/// With the other waits, this fits into the timeout of the operator's call.
+const CLOCK_WAIT: Duration = Duration::from_secs(40);
 /// A multi-Region key rotates once each of its Regions has the new material.
 const ROTATION_WAIT: Duration = Duration::from_secs(10);
 const REPLACEMENT_WAIT: Duration = Duration::from_secs(5);
@@ -111,7 +113,9 @@ impl Admin {
                 Delivery::Credential { id, secret } => {
                     self.replace_secret(&id, secret.as_ref()).await?;
                 }
-                Delivery::RotateExposedKeys { after } => reply = self.rotate_exposed(after).await?,
+                Delivery::RotateExposedKeys { after, until } => {
+                    reply = self.rotate_exposed(after, until).await?;
+                }
             }
             Ok(reply)
         })
@@ -185,21 +189,33 @@ impl Admin {
     }
 
     /// What is not rotated in time stays in the list of exposed secrets.
-    async fn rotate_exposed(&self, after: Option<KeyId>) -> Reply<pb::DeliverReply> {
-        // Material from the tick of the lockout would count as exposed.
-        let is_safe = |state: &State| {
+    async fn rotate_exposed(
+        &self,
+        after: Option<KeyId>,
+        until: ExposedUntil,
+    ) -> Reply<pb::DeliverReply> {
+        let region = &self.config.region;
+        let lockout = |state: &State| {
             let newest = state.thefts().max_by_key(|(_, report)| report.at);
-            let time = newest.and_then(|(id, report)| lockout_time(state, id, report));
-            time.is_some_and(|time| time < state.calendar_time())
+            newest.and_then(|(id, report)| lockout_time(state, id, report))
         };
-        if self.group.wait_until(is_safe, LOCKOUT_WAIT).await.is_err() {
-            let region = &self.config.region;
+        let is_known = |state: &State| lockout(state).is_some();
+        if self.group.wait_until(is_known, LOCKOUT_WAIT).await.is_err() {
             let why = format!("`{region}` has not learned yet that the thief is locked out");
+            return Err(AdminError::Unavailable(why));
+        }
+        // This Region's clock dates new material, and a robbed replica judges that date by its own.
+        let latest = until.values().max().copied();
+        let is_past = |state: &State| {
+            lockout(state).max(latest) < Some(state.calendar_time().min(state.region_time()))
+        };
+        if self.group.wait_until(is_past, CLOCK_WAIT).await.is_err() {
+            let why = format!("the clocks of `{region}` have not reached the time of the rekey");
             return Err(AdminError::Unavailable(why));
         }
         let state = self.group.applied().state.clone();
         let keys = aside(move || {
-            let keys = keys_to_rotate(&state, after).take(KEYS_PER_DELIVERY);
+            let keys = keys_to_rotate(&state, after, &until).take(KEYS_PER_DELIVERY);
             Vec::from_iter(keys.map(|key| key.id))
         })
         .await?;

@@ -2,7 +2,7 @@
 
 use kms_admin::{AdminError, admin_messages as pb};
 use kms_failover::risk::{
-    exposure::{Exposure, exposures},
+    exposure::{Exposure, exposed_until, exposures},
     secrets::{SecretEntry, SecretKind, is_named},
 };
 use kms_state::{Notice, State, StolenItem};
@@ -66,6 +66,7 @@ impl Admin {
                 .map(|(id, _)| id.0.into())
                 .collect(),
             time_ms: state.latest_time().as_millis(),
+            exposed_until_ms: exposed_until(&state).map(|it| it.as_millis()),
         })
     }
 

@@ -86,9 +86,23 @@ pub fn exposures(state: &State, node: &NodeSecrets) -> BTreeSet<Exposure> {
     thefts.flat_map(|theft| theft.exposures()).collect()
 }
 
+/// For each robbed Region, the date up to which it takes material for stolen.
+pub type ExposedUntil = BTreeMap<Region, Timestamp>;
+
+/// Returns this Region's entry of [`ExposedUntil`], once it has replaced a stolen domain key.
+pub fn exposed_until(state: &State) -> Option<Timestamp> {
+    let stolen = state.thefts().filter_map(|(id, _)| state.stolen_keys(id));
+    let ends = stolen.filter_map(|keys| domain_key_end(state, keys.domain_version?));
+    ends.max()
+}
+
 /// Returns the keys whose exposure ends if this Region rotates them now: it generates their
 /// material, and no thief can read new material any more.
-pub fn keys_to_rotate(state: &State, after: Option<KeyId>) -> impl Iterator<Item = &Key> {
+pub fn keys_to_rotate<'a>(
+    state: &'a State,
+    after: Option<KeyId>,
+    until: &'a ExposedUntil,
+) -> impl Iterator<Item = &'a Key> {
     let thefts = Vec::from_iter(state.thefts());
     state
         .keys_after(after)
@@ -99,6 +113,9 @@ pub fn keys_to_rotate(state: &State, after: Option<KeyId>) -> impl Iterator<Item
             let Some(region) = state.region().filter(is_own) else {
                 return false;
             };
+            let replicas = key.multi_region.iter().flat_map(|it| it.members.keys());
+            let mut dates = replicas.chain([region]).filter_map(|it| until.get(it));
+            let is_listed = dates.any(|since| has_old_material(key, *since));
             let is_exposed = |(id, report): &(TheftId, &TheftReport)| {
                 let theft = KnownTheft {
                     state,
@@ -108,12 +125,8 @@ pub fn keys_to_rotate(state: &State, after: Option<KeyId>) -> impl Iterator<Item
                     report,
                     acknowledged: Vec::new(),
                 };
-                let own = state.stolen_keys(*id).and_then(|it| it.domain_version);
-                let is_own_exposed = own.is_some_and(|version| {
-                    domain_key_end(state, version).is_none_or(|since| has_old_material(key, since))
-                });
                 lockout_time(state, *id, report).is_some()
-                    && (is_own_exposed || theft.has_shared_material(key, &theft.robbed()))
+                    && (is_listed || theft.has_shared_material(key, &theft.robbed()))
             };
             (key.spec, key.origin) == (KeySpec::SymmetricDefault, KeyOrigin::AwsKms)
                 && key.lifecycle == Lifecycle::Enabled

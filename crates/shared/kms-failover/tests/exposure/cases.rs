@@ -1,5 +1,6 @@
 //! One test for each rule of the list.
 
+use kms_failover::risk::exposure::{ExposedUntil, exposed_until, keys_to_rotate};
 use kms_state::{Command, IdentityChange, IdentityCopy, Key, Lifecycle, Position, State, TheftId};
 use kms_types::{Epoch, Timestamp};
 
@@ -25,6 +26,33 @@ fn a_witness_alone_lists_the_keys_of_a_silent_region_until_that_is_rekeyed() {
     for kind in REGION_KEYS {
         assert_eq!(world.listed(kind, &ALL), NOWHERE, "{kind}");
     }
+}
+
+#[test]
+fn a_primary_rotates_what_only_a_robbed_replica_with_a_later_clock_lists() {
+    let mut world = world();
+    world.report(Some(1), &ALL);
+    let now = world.now().plus_millis(5_000);
+    world.run(1, Command::Tick { now });
+    world.rekey(1);
+    world.tick();
+    world.rotate();
+    assert_eq!(world.listed("key-material", &[PRIMARY]), NOWHERE);
+    assert_eq!(world.listed("key-material", &[1]), [1]);
+    assert_eq!(exposed_until(&world.states[&1]), Some(now));
+    assert_eq!(exposed_until(&world.states[&PRIMARY]), None);
+
+    let due = |world: &World, at, robbed| {
+        let until = ExposedUntil::from([(region(robbed), now)]);
+        keys_to_rotate(&world.states[&at], None, &until).count()
+    };
+    assert_eq!(due(&world, PRIMARY, 1), 1);
+    assert_eq!(due(&world, 1, 1), 0, "only the primary rotates");
+    assert_eq!(due(&world, PRIMARY, 2), 0, "that Region has no replica");
+    (0..5).for_each(|_| world.tick());
+    world.rotate();
+    assert_eq!(due(&world, PRIMARY, 1), 0);
+    assert_eq!(world.listed("key-material", &ALL), NOWHERE);
 }
 
 #[test]
