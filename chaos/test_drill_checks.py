@@ -147,6 +147,11 @@ CASES = {
             f"sh -c '{settings.BINARY} region clock --data-dir data --in {HOME} --confirm {HOME}; true'",
         ),
     ),
+    "stolen-material": Case(
+        ["no key encrypts with stolen material"],
+        [python("kms.create_key(KeySpec='RSA_2048', KeyUsage='ENCRYPT_DECRYPT')"), {"steal-node": f"{HOME}/2"}],
+        tables={"topology": {"regions": [HOME, OTHER]}},
+    ),
     "disabled-keys": Case(
         [
             "{new} opens every ciphertext by itself",
@@ -167,6 +172,7 @@ ELSEWHERE = {
     # These only note a success: if it does not come, their step fails.
     "probe: {} {} {operation}",
     "rotations complete under faults",
+    "no node accepts the old authority",
     "{region} applies the stop when it is in contact again",
     # tests/e2e/test_drill_site.py fails these two.
     "the drill's keys are scheduled for deletion",
