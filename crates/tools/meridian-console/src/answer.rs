@@ -145,8 +145,8 @@ impl Answers {
             [] => Some(map::page(&now, self.drills.run().as_ref())),
             ["break"] => Some(breaking::page(&now.view, query.get("a"), query.get("b"))),
             ["keys"] => Some(self.key_list(&now, query)),
-            ["keys", id] => Box::pin(self.key(&now, id, query)).await,
-            ["policy"] => Box::pin(self.policy(&now, query, form)).await,
+            ["keys", id] => Box::pin(self.key(id, query)).await,
+            ["policy"] => Box::pin(self.policy(query, form)).await,
             ["access"] => Some(Box::pin(self.access(&now, query)).await),
             ["failover"] => Some(crate::pages::failover::page(
                 Order::forecast(&*self.watch.deployment).await,
@@ -201,7 +201,8 @@ impl Answers {
         keys::page(now, &found)
     }
 
-    async fn key(&self, now: &Now, id: &str, query: &Form) -> Option<Page> {
+    async fn key(&self, id: &str, query: &Form) -> Option<Page> {
+        let now = &self.watch.with_key(id, query.get("in")).await;
         let key = &now.keys.load(&self.watch.caller, id).await?;
         self.watch.prioritize(id);
         let (region, place) = place(key, now, query.get("in"))?;
@@ -216,11 +217,16 @@ impl Answers {
     }
 
     /// By id, ARN or alias.
-    async fn policy(&self, now: &Now, query: &Form, form: &Form) -> Option<Page> {
+    async fn policy(&self, query: &Form, form: &Form) -> Option<Page> {
         let named = query.get("key")?;
         let id = named.rsplit('/').next()?;
+        let now = &self.watch.with_key(id, query.get("in")).await;
         let key = &now.keys.load(&self.watch.caller, id).await?;
         let (region, place) = place(key, now, query.get("in"))?;
+        // Another Region's policy must not be offered in its place.
+        if query.get("in").is_some_and(|name| name != region.as_str()) {
+            return None;
+        }
         let caller = &self.watch.caller;
         let in_force = match details::policy(caller, region, &place.arn).await {
             Ok(text) => text,

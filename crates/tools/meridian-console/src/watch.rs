@@ -172,6 +172,18 @@ impl Watch {
         self.now()
     }
 
+    /// Like [`Self::fresh`], but looks again for a key or replica that may be newer than the list.
+    pub(crate) async fn with_key(&self, id: &str, region: Option<&str>) -> Now {
+        let now = self.fresh().await;
+        let places = now.keys.all.get(id).map(|key| key.places.keys());
+        if places.is_some_and(|mut all| all.any(|it| region.is_none_or(|name| it.as_str() == name)))
+        {
+            return now;
+        }
+        self.read_keys(Look::New).await;
+        self.now()
+    }
+
     /// Looks again and again while somebody does, until the future is dropped.
     pub(crate) async fn run(self: &Arc<Self>) {
         tokio::join!(self.follow_view(), self.follow_keys(), self.beats());
