@@ -560,13 +560,20 @@ class TestDynamoDb:
         with fails("ValidationException", "KMS validation error"):
             update("Create", KMSMasterKeyId=key)
         description = update("Create", KMSMasterKeyId=far_key)["TableDescription"]
-        if cloud.emulator.name == "ministack":  # moto creates no replica.
-            assert far_key in [it.get("KMSMasterKeyId") for it in description["Replicas"]]
-            assert cloud.root("dynamodb", FAR).scan(TableName=table)["Items"] == []
-            cloud.root("kms", FAR).disable_key(KeyId=far_key)
-            with fails("ValidationException", "KMS key disabled"):
-                Caller(cloud.endpoint, "test")("dynamodb", FAR).scan(TableName=table)
-            update("Delete")
+        assert far_key in [it.get("KMSMasterKeyId") for it in description["Replicas"]]
+        far, item = cloud.root("dynamodb", FAR), {description["KeySchema"][0]["AttributeName"]: {"S": "a"}}
+        replica = far.describe_table(TableName=table)["Table"]
+        assert FAR in replica["TableArn"] and replica["SSEDescription"]["KMSMasterKeyArn"] == far_key
+        assert table in far.list_tables()["TableNames"]
+        far.put_item(TableName=table, Item=item)
+        assert root.scan(TableName=table)["Items"] == far.scan(TableName=table)["Items"] == [item]
+        cloud.root("kms", FAR).disable_key(KeyId=far_key)
+        with fails("ValidationException", "KMS key disabled"):
+            Caller(cloud.endpoint, "test")("dynamodb", FAR).scan(TableName=table)
+        assert Caller(cloud.endpoint, "test")("dynamodb").scan(TableName=table)["Items"] == [item]
+        update("Delete")
+        with fails("ResourceNotFoundException"):
+            far.scan(TableName=table)
         assert cloud.root("kms", FAR).list_grants(KeyId=far_key)["Grants"] == []
 
 

@@ -15,6 +15,7 @@ mod pool;
 mod query_call;
 mod refusal;
 mod route;
+mod service_call;
 mod services;
 mod stale;
 mod strangers;
@@ -199,16 +200,26 @@ impl Gateway {
             slot.verified();
             let gateway = self.clone();
             let region = region.clone();
+            // These hold the client's spelling of header names, which hyper repeats in a response.
+            let spelling = std::mem::take(request.extensions_mut());
             request.extensions_mut().insert(way.clone());
             if let Some(placeholders) = &placeholders {
                 request.extensions_mut().insert(placeholders.clone());
             }
             strangers::name(client, request.headers_mut());
-            async move { gateway.dispatch(request, client, region).await }
+            async move {
+                let mut response = gateway.dispatch(request, client, region).await?;
+                response.extensions_mut().extend(spelling);
+                Ok::<_, Disconnected>(response)
+            }
         });
         let mut server = auto::Builder::new(TokioExecutor::new());
-        // As nodes write them. With services it would change the names of S3 metadata.
-        server.http1().title_case_headers(!has_services);
+        // MongoDB's driver needs `Content-Length` as nodes write it. With services, title case
+        // would change the names of S3 metadata.
+        server
+            .http1()
+            .title_case_headers(!has_services)
+            .preserve_header_case(has_services);
         server.serve_connection(TokioIo::new(stream), service).await
     }
 

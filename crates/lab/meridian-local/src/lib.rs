@@ -63,7 +63,9 @@ pub mod status;
 pub mod supervisor;
 pub mod target;
 
-pub use meridian_services::{ENDPOINT_VARIABLES, EmulatorUrl, service_name};
+pub use meridian_services::{
+    EmulatorUrl, service_name, {ADMINISTRATOR, ENDPOINT_VARIABLES},
+};
 
 /// Removes the repeats from a short list, and keeps its order.
 pub fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<T> {

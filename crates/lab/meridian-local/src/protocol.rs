@@ -77,6 +77,8 @@ pub enum Request {
     ResetEmulator,
     /// Makes AWS services forget the data keys that they have cached.
     ClearServiceCaches,
+    /// Waits until S3 has replicated the objects that it has now.
+    AwaitReplication,
     /// Makes tables and databases try their keys now.
     CheckServiceKeys {
         /// The Regions of those resources.

@@ -9,7 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     time::{Duration, Instant},
 };
 
@@ -25,14 +25,23 @@ const MAX_TEXT_CHARS: usize = 300;
 /// A recording ends by itself, because a drill that is killed cannot end it.
 const LEASE: Duration = Duration::from_secs(60);
 
+/// The stated length of an application's sessions in a drill.
+pub const SHORT_SESSION_MS: u64 = 10_000;
+
 /// What a drill asks of the recording with its id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RecordingCommand {
     /// Starts it, in the place of any other.
     Start {
-        /// Whether STS and IAM share the outages of Regions, as on AWS.
+        /// Whether all services share the outages of Regions, as on AWS.
         aws_rules: bool,
+    },
+    /// From now on, STS states an early expiration, so that clients renew their sessions during the
+    /// drill. The sessions stay valid for their usual time.
+    ShortenSessions {
+        /// The access key whose sessions are left alone.
+        except: Option<String>,
     },
     /// Takes the next page of requests.
     Collect,
@@ -40,7 +49,7 @@ pub enum RecordingCommand {
     Stop,
 }
 
-/// A request for KMS, STS or IAM. It is reported on arrival, and again when it has ended.
+/// A request for any service. It is reported on arrival, and again when it has ended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordedRequest {
     /// The same in both reports.
@@ -70,19 +79,47 @@ pub struct RecordedRequest {
     /// Whether it has more pairs, or longer ones.
     #[serde(default)]
     pub is_context_cut: bool,
+    /// Whether it asks for a session that gets an early expiration.
+    #[serde(default)]
+    pub is_short_session: bool,
+    /// Who has called an emulated service, which uses keys in that caller's name.
+    #[serde(default)]
+    pub service_caller: Option<CallerId>,
+    /// For a write to a bucket or a table, the other Regions that get a copy.
+    #[serde(default)]
+    pub copied_to: Option<BTreeSet<Region>>,
 }
 
 /// What a request asks, and of whom.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RequestTarget {
-    /// `kms`, `sts` or `iam`.
+    /// The signing name, such as `kms`.
     pub service: String,
     /// The name of the operation.
     pub operation: String,
     /// The Region that it needs.
     pub region: Region,
-    /// The key as the request names it, or else that of its ciphertext.
+    /// The key as the request names it, or else that of its ciphertext. For an emulated service,
+    /// the bucket, table or other resource.
     pub key: Option<String>,
+}
+
+impl RequestTarget {
+    /// Whether an emulator serves it.
+    pub fn is_emulated(&self) -> bool {
+        !meridian_services::OWN_SERVICES.contains(&self.service.as_str())
+    }
+
+    /// Whether both name one bucket, table or key, in one Region.
+    pub fn has_same_resource(&self, other: &Self) -> bool {
+        (&self.service, &self.region, &self.key) == (&other.service, &other.region, &other.key)
+    }
+
+    /// Whether it asks STS for credentials.
+    pub fn begins_session(&self) -> bool {
+        self.service == "sts"
+            && (self.operation.starts_with("AssumeRole") || self.operation.ends_with("Token"))
+    }
 }
 
 /// What a client received.
@@ -106,6 +143,8 @@ pub(crate) struct Recorder(Mutex<Option<Recording>>);
 struct Recording {
     id: u64,
     aws_rules: bool,
+    shortens_sessions: bool,
+    spared_caller: Option<String>,
     started: Instant,
     collected: Instant,
     last_request: u64,
@@ -136,6 +175,8 @@ impl Recorder {
                 *current = Some(Recording {
                     id,
                     aws_rules,
+                    shortens_sessions: false,
+                    spared_caller: None,
                     started: Instant::now(),
                     collected: Instant::now(),
                     last_request: 0,
@@ -145,6 +186,10 @@ impl Recorder {
             }
             (_, None) => return Err("the recording has expired, or another drill has replaced it"),
             (RecordingCommand::Stop, Some(_)) => *current = None,
+            (RecordingCommand::ShortenSessions { except }, Some(recording)) => {
+                recording.shortens_sessions = true;
+                recording.spared_caller = except;
+            }
             (RecordingCommand::Collect, Some(recording)) => {
                 recording.collected = Instant::now();
                 if std::mem::take(&mut recording.has_overflowed) {
@@ -170,16 +215,34 @@ impl Recorder {
         caller: Option<String>,
         request: &http::Request<bytes::Bytes>,
     ) -> Option<PendingRequest<'_>> {
+        self.current().as_ref()?;
+        let input: Value = serde_json::from_slice(request.body()).unwrap_or_default();
+        let target = RequestTarget {
+            service: service.to_owned(),
+            operation: operation.to_owned(),
+            region: region.cloned().or_else(|| GLOBAL_REGION.parse().ok())?,
+            key: named_key(&input),
+        };
+        self.record(target, region.is_none(), caller, input, request)
+    }
+
+    fn record(
+        &self,
+        target: RequestTarget,
+        has_unknown_region: bool,
+        caller: Option<String>,
+        input: Value,
+        request: &http::Request<bytes::Bytes>,
+    ) -> Option<PendingRequest<'_>> {
         let mut current = self.current();
         let recording = current.as_mut()?;
-        let input: Value = serde_json::from_slice(request.body()).unwrap_or_default();
         let user_agent = request.headers().get(http::header::USER_AGENT);
         let mut words = user_agent
             .and_then(|it| it.to_str().ok())
             .unwrap_or_default()
             .split(' ');
         recording.last_request += 1;
-        let arrived = RecordedRequest {
+        let mut arrived = RecordedRequest {
             id: recording.last_request,
             at_ms: whole_ms(recording.started.elapsed()).unwrap_or_default(),
             took_ms: None,
@@ -187,15 +250,15 @@ impl Recorder {
                 .find_map(|word| word.strip_prefix("app/"))
                 .map(shortened),
             target: RequestTarget {
-                service: service.to_owned(),
-                operation: shortened(operation),
-                region: region.cloned().or_else(|| GLOBAL_REGION.parse().ok())?,
-                key: named_key(&input),
+                service: shortened(&target.service),
+                operation: shortened(&target.operation),
+                key: target.key.as_deref().map(shortened),
+                ..target
             },
             result: RequestResult::NoResponse,
             uses: Vec::new(),
             refused: None,
-            has_unknown_region: region.is_none(),
+            has_unknown_region,
             context: context_pairs(&input)
                 .take(MAX_CONTEXT_PAIRS)
                 .map(|it| shortened(&it))
@@ -203,7 +266,14 @@ impl Recorder {
             is_context_cut: context_pairs(&input)
                 .enumerate()
                 .any(|(index, pair)| index >= MAX_CONTEXT_PAIRS || pair != shortened(&pair)),
+            is_short_session: false,
+            service_caller: None,
+            copied_to: None,
         };
+        arrived.is_short_session = recording.shortens_sessions
+            && arrived.target.begins_session()
+            && !has_unknown_region
+            && caller != recording.spared_caller;
         recording.push(arrived.clone());
         Some(PendingRequest {
             recorder: self,
@@ -213,6 +283,20 @@ impl Recorder {
             input,
             request: arrived,
         })
+    }
+
+    /// The same for an emulated service, of whose requests only the target is kept.
+    pub(crate) fn begin_other(
+        &self,
+        target: impl FnOnce() -> RequestTarget,
+        caller: Option<&str>,
+        bodiless: &http::Request<bytes::Bytes>,
+    ) -> Option<PendingRequest<'_>> {
+        self.current().as_ref()?;
+        let id = caller.map(str::to_owned);
+        let mut pending = self.record(target(), false, id, Value::Null, bodiless)?;
+        pending.request.service_caller = caller.map(|_| pending.caller.clone());
+        Some(pending)
     }
 
     fn current(&self) -> MutexGuard<'_, Option<Recording>> {
@@ -232,6 +316,20 @@ impl Recording {
 }
 
 impl PendingRequest<'_> {
+    pub(crate) fn note_copies(&mut self, regions: Option<BTreeSet<Region>>) {
+        self.request.copied_to = regions;
+    }
+
+    /// Returns STS's response with an early expiration, if this session is to have one.
+    pub(crate) fn shortened_session(&self, body: &[u8]) -> Option<String> {
+        let body = self.request.is_short_session.then_some(body)?;
+        let (before, rest) = str::from_utf8(body).ok()?.split_once("<Expiration>")?;
+        let (_, after) = rest.split_once("</Expiration>")?;
+        let end = kms_os::system::now().plus_millis(SHORT_SESSION_MS);
+        let end = end.format("%Y-%m-%dT%H:%M:%SZ");
+        Some(format!("{before}<Expiration>{end}</Expiration>{after}"))
+    }
+
     pub(crate) fn respond(mut self, status: http::StatusCode, body: &[u8]) {
         let output: Value = serde_json::from_slice(body).unwrap_or_default();
         if status.is_success() {
@@ -298,7 +396,7 @@ fn named_key(input: &Value) -> Option<String> {
     let text = |name| input.get(name).and_then(Value::as_str);
     text("KeyId")
         .or(text("DestinationKeyId"))
-        .map(shortened)
+        .map(str::to_owned)
         .or_else(|| Some(key_of_ciphertext(input)?.to_string()))
 }
 
@@ -354,6 +452,31 @@ mod tests {
         assert_eq!(page[1].uses[0].ciphertext.as_deref(), Some("AQID"));
         assert_eq!(page[1].uses[0].alias.as_deref(), Some("alias/a"));
         assert!(!serde_json::to_string(&page).unwrap().contains("c2VjcmV0"));
+    }
+
+    #[test]
+    fn only_the_sessions_that_follow_the_command_are_short_and_not_the_spared_callers() {
+        let recorder = Recorder::default();
+        let is_short = |operation, caller: &str| {
+            let region = "us-east-1".parse().unwrap();
+            let request = http::Request::default();
+            let pending = recorder.begin(
+                "sts",
+                operation,
+                Some(&region),
+                Some(caller.into()),
+                &request,
+            );
+            let body = b"<A><Expiration>2999-01-01T00:00:00Z</Expiration></A>";
+            let shortened = pending.unwrap().shortened_session(body);
+            shortened.is_some_and(|it| !it.contains("2999") && it.ends_with("Z</Expiration></A>"))
+        };
+        recorder.execute(1, START).unwrap();
+        assert!(!is_short("AssumeRole", "app"));
+        let except = Some("drill".to_owned());
+        recorder.execute(1, ShortenSessions { except }).unwrap();
+        assert!(is_short("AssumeRole", "app") && is_short("GetSessionToken", "app"));
+        assert!(!is_short("AssumeRole", "drill") && !is_short("GetCallerIdentity", "app"));
     }
 
     #[test]

@@ -232,9 +232,10 @@ impl Supervisor {
                 faults: self.fault_records(),
             },
             // Without services, there is nothing to do.
-            Request::CheckServiceKeys { .. } | Request::AwaitServices | Request::ResetEmulator => {
-                Reply::Done
-            }
+            Request::CheckServiceKeys { .. }
+            | Request::AwaitReplication
+            | Request::AwaitServices
+            | Request::ResetEmulator => Reply::Done,
             Request::SaveEmulation | Request::ResetEmulation => Reply::Refused {
                 message: "this cluster is not run by `meridian local emulate` now".to_owned(),
             },
@@ -266,12 +267,14 @@ impl Supervisor {
             Request::Calls { after } => Reply::Calls {
                 calls: self.gateway.seen_calls.page(*after),
             },
-            Request::Record { id, action } => match self.gateway.recorder.execute(*id, *action) {
-                Ok(requests) => Reply::Recorded { requests },
-                Err(reason) => Reply::Refused {
-                    message: reason.to_owned(),
-                },
-            },
+            Request::Record { id, action } => {
+                match self.gateway.recorder.execute(*id, action.clone()) {
+                    Ok(requests) => Reply::Recorded { requests },
+                    Err(reason) => Reply::Refused {
+                        message: reason.to_owned(),
+                    },
+                }
+            }
             Request::ClearCalls => {
                 self.gateway.seen_calls.clear();
                 // Every reset passes here.

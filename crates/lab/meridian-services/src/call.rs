@@ -13,7 +13,7 @@ use kms_sigv4_verify::{
 use kms_types::{AccountId, Region};
 use parking_lot::Mutex;
 use serde_json::Value;
-use std::{fmt::Display, mem, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt::Display, mem, sync::Arc, time::Duration};
 
 use crate::{
     Body, Front, Peer,
@@ -49,6 +49,9 @@ pub struct Call {
     pub(crate) peer: Peer,
     pub(crate) head: Parts,
     pub(crate) operation: String,
+    pub(crate) bucket: Option<String>,
+    /// For S3: the signed Region, and that of the bucket from which it copies.
+    pub(crate) other_regions: Vec<Region>,
     /// The parameters of the URL and of a form body.
     pub(crate) form: Form,
     pub(crate) protocol: Protocol,
@@ -58,12 +61,12 @@ pub struct Call {
 }
 
 impl Front {
-    /// Authenticates a request. The error is the response for the client.
+    /// Authenticates a request. After an error, the call may only [fail](Call::fail) with it.
     pub fn accept(
         self: Arc<Self>,
         request: Request<Body>,
         peer: Peer,
-    ) -> BoxFuture<'static, Result<Call, Response<Body>>> {
+    ) -> BoxFuture<'static, (Call, Result<()>)> {
         let (head, body) = request.into_parts();
         let mut call = Call {
             context: Context::new(
@@ -76,15 +79,18 @@ impl Front {
             protocol: Protocol::of(&head),
             head,
             operation: String::new(),
+            bucket: None,
+            other_regions: Vec::new(),
             form: Form::default(),
             body: Bytes::new(),
             stream: Mutex::new(Some(body)),
         };
         Box::pin(async move {
-            match call.prepare().await {
-                Ok(()) => Ok(call),
-                Err(error) => Err(call.fail(error).await),
+            let prepared = call.prepare().await;
+            if let Err(error) = &prepared {
+                call.name_refused(error);
             }
+            (call, prepared)
         })
     }
 }
@@ -103,6 +109,73 @@ impl Call {
     /// Returns the Region that serves the request.
     pub fn region(&self) -> &Region {
         &self.context.region
+    }
+
+    /// Returns every Region without which the request would fail on AWS.
+    pub fn regions(&self) -> impl Iterator<Item = &Region> {
+        [self.region()].into_iter().chain(&self.other_regions)
+    }
+
+    /// Returns the bucket, table, parameter, secret or queue that the request names.
+    pub fn resource(&self) -> Option<String> {
+        const MEMBERS: [&str; 11] = [
+            "/TableName",
+            "/TransactItems/0/Put/TableName",
+            "/TransactItems/0/Update/TableName",
+            "/SecretId",
+            "/QueueUrl",
+            "/QueueName",
+            "/StreamName",
+            "/logGroupName",
+            "/Name",
+            "/Names/0",
+            "/Path",
+        ];
+        if self.bucket.is_some() {
+            return self.bucket.clone();
+        }
+        let input: Value = serde_json::from_slice(&self.body).unwrap_or_default();
+        let batched = input.get("RequestItems").and_then(Value::as_object);
+        let named = MEMBERS.iter().find_map(|it| input.pointer(it)?.as_str());
+        let named = named.or(self.form.non_empty("TopicArn"));
+        named
+            .or_else(|| Some(batched?.keys().next()?))
+            .map(str::to_owned)
+    }
+
+    /// For a write to a bucket or a table, returns the other Regions that get a copy.
+    pub async fn copied_to(&self) -> Option<BTreeSet<Region>> {
+        let name = self.resource()?;
+        let regions = match (self.service(), self.operation()) {
+            ("s3", "PutObject" | "PostObject" | "CopyObject" | "CompleteMultipartUpload") => {
+                services::s3::replication::destinations(&self.context, &name).await
+            }
+            ("dynamodb", "PutItem" | "UpdateItem" | "BatchWriteItem" | "TransactWriteItems") => {
+                services::dynamodb::replica_regions(&self.context, &name).await
+            }
+            _ => return None,
+        };
+        // What cannot be read must not count as a copy.
+        Some(regions.unwrap_or_default())
+    }
+
+    /// Notes what a request was for that has failed before it was read.
+    fn name_refused(&mut self, error: &Error) {
+        if let Some(credential) = Credential::of(&self.head) {
+            self.context.service = credential.service;
+        }
+        if let Error::RegionDown { region, .. } = error {
+            self.context.region = region.clone();
+        }
+        if self.operation.is_empty() {
+            let named = protocol::target(&self.head).rsplit_once('.');
+            self.operation = named
+                .map_or(self.head.method.as_str(), |it| it.1)
+                .to_owned();
+        }
+        if self.service() == "s3" && self.operation == self.head.method.as_str() {
+            services::s3::name_refused(self);
+        }
     }
 
     /// Returns the signer's access key id.

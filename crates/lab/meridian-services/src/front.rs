@@ -35,6 +35,8 @@ use crate::{
 
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);
 const REPLICATION_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const REPLICATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const REPLICATION_WAIT: Duration = Duration::from_secs(20);
 /// Further names are counted as `other`.
 const MAX_COUNTERS: usize = 200;
 const MAX_COUNTER_CHARS: usize = 160;
@@ -149,6 +151,25 @@ impl Front {
                 sleep(REPLICATION_RETRY_INTERVAL).await;
                 replication::run_pending(self.clone()).await;
             }
+        })
+    }
+
+    /// Waits until S3 has replicated the objects that it has now, or has given up on them.
+    pub fn finish_replication(self: Arc<Self>) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(async move {
+            let pending = || replication::pending(&self).map_err(|error| error.to_string());
+            let wanted = pending()?;
+            let finishing = async {
+                while !pending()?.is_disjoint(&wanted) {
+                    replication::run_pending(self.clone()).await;
+                    sleep(REPLICATION_POLL_INTERVAL).await;
+                }
+                Ok(())
+            };
+            let late = format!("S3 has not replicated its objects within {REPLICATION_WAIT:?}");
+            timeout(REPLICATION_WAIT, finishing)
+                .await
+                .unwrap_or(Err(late))
         })
     }
 

@@ -1,6 +1,6 @@
 //! The services whose use of KMS is modeled, one module each.
 
-mod dynamodb;
+pub(crate) mod dynamodb;
 mod ebs;
 mod ecr;
 pub(crate) mod lambda;

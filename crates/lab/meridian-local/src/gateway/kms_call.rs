@@ -110,8 +110,12 @@ pub(super) async fn recorded(
     let Some(pending) = pending else {
         return Ok(response);
     };
-    let (head, body) = response.into_parts();
-    let body = body.collect().await.map_err(|_| Disconnected)?.to_bytes();
+    let (mut head, body) = response.into_parts();
+    let mut body = body.collect().await.map_err(|_| Disconnected)?.to_bytes();
+    if let Some(shortened) = pending.shortened_session(&body) {
+        head.headers.remove(http::header::CONTENT_LENGTH);
+        body = shortened.into();
+    }
     pending.respond(head.status, &body);
     Ok(Response::from_parts(head, Either::Right(Full::new(body))))
 }

@@ -40,18 +40,10 @@ impl Gateway {
         };
         let is_foreign = !route::is_own_client(request.headers());
         let region = region.as_ref().filter(|_| is_foreign);
-        let shares_outage = region.filter(|_| self.recorder.has_aws_rules());
-        let fault = self.call_faults.meet(&asked).or_else(|| {
-            // Without an operation or a caller, this meets only the faults of a whole Region.
-            self.call_faults.meet(&Asked {
-                region: Some(shares_outage?),
-                ..Asked::default()
-            })
-        });
+        let fault = self.call_faults.meet(&asked);
+        let fault = fault.or_else(|| self.shared_fault(region?));
         // STS fails with its nodes anyway, but another Region could serve IAM.
-        let lost = shares_outage
-            .filter(|_| service == "iam")
-            .filter(|it| self.pools().get(*it).is_some_and(|pool| pool.is_down()));
+        let lost = region.filter(|it| service == "iam" && self.is_lost(it));
         let record = || {
             self.recorder
                 .begin(service, &operation, region, caller, &request)

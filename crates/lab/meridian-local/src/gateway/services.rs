@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use futures::{FutureExt, TryFutureExt, future::BoxFuture};
-use http::{Request, Response, header::AUTHORIZATION};
+use http::{Request, Response};
 use http_body_util::{BodyExt, Either};
 use kms_types::Region;
-use meridian_services::{Body, Front, reject};
+use meridian_services::Front;
 use std::{
     io,
     sync::{Arc, Weak},
@@ -13,12 +13,9 @@ use std::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::{
-    Gateway, refusal, route,
-    strangers::{self, Client},
-};
+use super::{Gateway, refusal, route, strangers::Client};
 use crate::{
-    call_fault::{Asked, Disconnected, befall},
+    call_fault::Disconnected,
     control,
     error::Error,
     identities,
@@ -103,7 +100,8 @@ impl Gateway {
         request: &protocol::Request,
     ) -> Option<BoxFuture<'static, Result<Option<String>, String>>> {
         use protocol::Request::{
-            AwaitServices, CheckServiceKeys, ResetEmulation, ResetEmulator, SaveEmulation,
+            AwaitReplication, AwaitServices, CheckServiceKeys, ResetEmulation, ResetEmulator,
+            SaveEmulation,
         };
         let is_emulation = self.emulation.get().is_some();
         let work = match request {
@@ -112,6 +110,7 @@ impl Gateway {
             AwaitServices if self.placeholders.is_some() => {
                 self.restarting.clone().read_owned().map(|_| Ok(())).boxed()
             }
+            AwaitReplication => self.services.get()?.clone().finish_replication(),
             CheckServiceKeys { regions } => {
                 self.services.get()?.clone().check_keys(regions.clone())
             }
@@ -143,57 +142,6 @@ impl Gateway {
         Ok(response
             .map_err(|_| Disconnected)?
             .map(|body| Either::Right(body.into())))
-    }
-
-    pub(super) async fn handle_service(
-        &self,
-        front: &Arc<Front>,
-        request: Request<Body>,
-        client: Client,
-    ) -> Result<Response<Body>, Disconnected> {
-        let (head, body) = request.into_parts();
-        let bodiless = Request::from_parts(head.clone(), Bytes::new());
-        if let Some(refusal) = strangers::refusal(client, &bodiless) {
-            return Ok(reject(
-                &head,
-                meridian_services::Error::api(403, "AccessDenied", refusal.to_string()),
-            ));
-        }
-        // A drop-in adds a Region only when a key is needed there.
-        let may_add =
-            !front.is_drop_in() && client.is_near && head.headers.contains_key(AUTHORIZATION);
-        if let Err(refusal) = self.add_regions(&bodiless, may_add).await {
-            return Ok(reject(
-                &head,
-                meridian_services::Error::api(400, "InvalidRequest", refusal.to_string()),
-            ));
-        }
-        let call = match front
-            .clone()
-            .accept(Request::from_parts(head, body), client.peer())
-            .await
-        {
-            Ok(call) => Arc::new(call),
-            Err(response) => return Ok(response),
-        };
-        let fault = self.call_faults.meet(&Asked {
-            service: Some(call.service()),
-            operation: call.operation(),
-            region: Some(call.region()),
-            caller: call.caller(),
-            body: &[],
-        });
-        // The front does not see operators or direct requests to nodes. So if this is a reset, it
-        // must reach the cluster, which checks for changes itself.
-        front.note_change();
-        let served = call.clone().run();
-        let Some(fault) = fault else {
-            return Ok(served.await);
-        };
-        Ok(match befall(&fault, served).await? {
-            Ok(response) => response,
-            Err(error) => call.fail(error.into()).await,
-        })
     }
 }
 

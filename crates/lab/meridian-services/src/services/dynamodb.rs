@@ -2,7 +2,9 @@
 
 mod backups;
 mod replicas;
+mod stand_ins;
 
+use kms_types::Region;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -10,7 +12,7 @@ use crate::{
     Call,
     cache::MINUTE_MS,
     call::{Reply, reply},
-    context::{Context, arn_account, arn_region},
+    context::{Context, arn_account, arn_region, parse_region},
     error::{Error, KeyProblem, KmsError, Result, ResultExt},
     json::JsonExt,
     key_access::{self, Availability, GrantedResource, KeyAccess},
@@ -49,6 +51,9 @@ const DATA_OPERATIONS: [&str; 13] = [
 ];
 
 pub(super) async fn handle(call: &Call) -> Reply {
+    if let Some(reply) = stand_ins::handle(call).await.map_kms(translate)? {
+        return Ok(reply);
+    }
     if matches!(
         call.operation(),
         "CreateBackup" | "RestoreTableToPointInTime"
@@ -80,6 +85,24 @@ pub(super) async fn handle(call: &Call) -> Reply {
         }
     };
     reply.map_kms(translate)
+}
+
+/// Returns the Regions of a table's other replicas.
+pub(crate) async fn replica_regions(context: &Context, name: &str) -> Result<BTreeSet<Region>> {
+    let mut table = json!({});
+    stand_ins::show(context, &context.arn("table/", name), &mut table)?;
+    if table.items("Replicas").is_empty() {
+        let input = json!({ "TableName": name });
+        table = context
+            .fetch_json("DescribeTable", input)
+            .await?
+            .member("Table")
+            .clone();
+    }
+    let replicas = table.items("Replicas").iter();
+    replicas
+        .map(|it| parse_region(it.text("RegionName")))
+        .collect()
 }
 
 fn translate(error: &KmsError) -> Error {
@@ -198,6 +221,7 @@ async fn show_description(call: &Call, arn: &str, output: &mut Value) -> Result<
         "TableDescription"
     };
     if let Some(description) = output.get_mut(member) {
+        stand_ins::show(context, arn, description)?;
         replicas::show(context, arn, description)?;
         match key_access::load(context, arn).await? {
             Some(table) => show(context, &table, description),
@@ -281,9 +305,14 @@ async fn access_items(call: &Call) -> Reply {
             call.unchecked_read()?;
             continue;
         }
-        let Some(table) = context.store().get::<GrantedResource>(&arn)? else {
-            continue;
-        };
+        check_key(context, name).await?;
+    }
+    call.forward().await
+}
+
+async fn check_key(context: &Context, name: &str) -> Result<()> {
+    let arn = context.arn("table/", name);
+    if let Some(table) = context.store().get::<GrantedResource>(&arn)? {
         context
             .kms()
             .decrypt_cached(&table.data_key, TABLE_KEY_TTL_MS)
@@ -302,7 +331,7 @@ async fn access_items(call: &Call) -> Reply {
             }
         }
     }
-    call.forward().await
+    Ok(())
 }
 
 fn table_names(input: &Value) -> BTreeSet<&str> {

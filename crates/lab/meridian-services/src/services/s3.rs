@@ -24,7 +24,7 @@ use crate::{
 pub(crate) use bucket::declare_key;
 use bucket::{Bucket, SseKms};
 use object::{BUCKET_KEY, Encryption, Location, RECORD, SSE, SSE_CONTEXT, SSE_KEY, is_metadata};
-pub(crate) use routing::{route, virtual_bucket};
+pub(crate) use routing::{name_refused, route, virtual_bucket};
 
 const KEYLESS: [&str; 9] = [
     "DeleteBucketConfiguration",

@@ -3,7 +3,7 @@
 use http::Response;
 use serde_json::Value;
 
-use super::{MANAGED_KEY, create_table_key};
+use super::{MANAGED_KEY, create_table_key, stand_ins};
 use crate::{
     Call,
     context::{Context, parse_region, replica_arn},
@@ -35,17 +35,15 @@ pub(super) async fn exchange(call: &Call, arn: &str, input: &Value) -> Result<Re
         is_deletion,
     } in changes
     {
-        // moto accepts the request but creates no replica.
-        let is_applied = response.as_ref().is_ok_and(|it| {
-            let replicas = it.body().member("TableDescription").items("Replicas");
-            is_deletion
-                != replicas
-                    .iter()
-                    .any(|it| it.text("RegionName") == context.region.as_str())
-        });
-        if is_applied {
-            key_access::replace(&context, &replica_arn(arn, context.region.as_str()), table)
-                .await?;
+        if let Ok(response) = &response {
+            let replica = replica_arn(arn, context.region.as_str());
+            let replicas = response.body().member("TableDescription").items("Replicas");
+            let is_listed = |it: &Value| it.text("RegionName") == context.region.as_str();
+            // moto accepts the request but creates no replica.
+            let is_missing = !is_deletion && !replicas.iter().any(is_listed);
+            let source = is_missing.then_some(&call.context.region);
+            stand_ins::set_source(&context, &replica, source).await?;
+            key_access::replace(&context, &replica, table).await?;
         } else if let Some(table) = table {
             context.retire(&table.grant).await;
         }

@@ -235,6 +235,27 @@ fn select_rules<'a>(
     selected
 }
 
+/// Returns the Regions of the buckets to which a rule replicates this one.
+pub(crate) async fn destinations(context: &Context, name: &str) -> Result<BTreeSet<Region>> {
+    let mut regions = BTreeSet::new();
+    let Some(document) = Bucket::stored(context, name)?.and_then(|it| it.replication) else {
+        return Ok(regions);
+    };
+    for rule in Element::parse(document.as_bytes())?.find_all("Rule") {
+        let name = rule.text("Destination/Bucket").rsplit(':').next();
+        let bucket = Bucket::load(context, name.unwrap_or_default()).await?;
+        let enabled = bucket.filter(|_| rule.text("Status") == "Enabled");
+        regions.extend(enabled.map(|it| it.region));
+    }
+    Ok(regions)
+}
+
+/// Returns the names of the pending jobs.
+pub(crate) fn pending(front: &Front) -> Result<BTreeSet<String>> {
+    let jobs = front.store.list::<Job>(JOBS)?;
+    Ok(jobs.into_iter().map(|(name, _)| name).collect())
+}
+
 /// Attempts the pending jobs, oldest first.
 pub(crate) async fn run_pending(front: Arc<Front>) {
     let _exclusive = front.replicating.lock().await;

@@ -12,25 +12,19 @@ use crate::{
 
 /// Rewrites the request to path style, so that the front and the emulator see the same object.
 pub(crate) async fn route(call: &mut Call) -> Result<()> {
-    let host = call
-        .head
-        .headers
-        .text("host")
-        .unwrap_or_default()
-        .to_ascii_lowercase();
-    let host = host.split(':').next().unwrap_or_default();
-    let path = call
-        .head
-        .uri
-        .path_and_query()
-        .map_or("/", |path| path.as_str());
-    let path =
-        virtual_bucket(host).map_or_else(|| path.to_owned(), |bucket| format!("/{bucket}{path}"));
+    let (host, path) = host_and_path(call);
     let location = Location::parse(&path);
     call.head.headers.remove(RECORD);
     // S3 Control has the same signing name.
     if call.head.uri.path().starts_with("/v20180820/") {
         return Ok(());
+    }
+    call.bucket = Some(location.bucket.clone()).filter(|it| !it.is_empty());
+    if let Some(source) = call.head.headers.text("x-amz-copy-source")
+        && call.caller().is_some()
+    {
+        let source = Bucket::load(&call.context, &Location::parse(source).bucket).await?;
+        call.other_regions.extend(source.map(|it| it.region));
     }
     let bucket = match call.caller() {
         Some(_) => Bucket::load(&call.context, &location.bucket).await?,
@@ -45,6 +39,9 @@ pub(crate) async fn route(call: &mut Call) -> Result<()> {
         (None, false) => return Ok(()),
         // The record may have outlived its bucket, which can then be created in any Region.
         (Some(bucket), true) if operation(call, &location) != Some("CreateBucket") => {
+            let signed = Some(call.context.region.clone());
+            call.other_regions
+                .extend(signed.filter(|it| *it != bucket.region));
             call.context = call.context.in_region(bucket.region.as_str()).await?;
         }
         (_, true) => {}
@@ -68,6 +65,38 @@ pub(crate) async fn route(call: &mut Call) -> Result<()> {
         call.buffer().await?;
     }
     Ok(())
+}
+
+/// Names the bucket and the operation of a request that was refused before it was routed.
+///
+/// A drill compares it with what the application asks of the other Regions.
+pub(crate) fn name_refused(call: &mut Call) {
+    let location = Location::parse(&host_and_path(call).1);
+    let query = call.head.uri.query().unwrap_or_default();
+    call.form.add_encoded(query.as_bytes());
+    if let Some(operation) = operation(call, &location) {
+        call.operation = operation.to_owned();
+    }
+    call.bucket = Some(location.bucket).filter(|it| !it.is_empty());
+}
+
+/// Returns the host without its port, and the path in path style.
+fn host_and_path(call: &Call) -> (String, String) {
+    let host = call
+        .head
+        .headers
+        .text("host")
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    let host = host.split(':').next().unwrap_or_default();
+    let path = call
+        .head
+        .uri
+        .path_and_query()
+        .map_or("/", |path| path.as_str());
+    let path =
+        virtual_bucket(host).map_or_else(|| path.to_owned(), |bucket| format!("/{bucket}{path}"));
+    (host.to_owned(), path)
 }
 
 pub(crate) fn virtual_bucket(host: &str) -> Option<&str> {
