@@ -10,7 +10,7 @@ use kms_types::{AccountId, Region};
 use meridian_local::{credentials::SECRET_ACCESS_KEY, seed::Seed};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::{collections::BTreeMap, io, path::Path};
+use std::{cell::Cell, collections::BTreeMap, io, path::Path};
 use wildmatch::WildMatch;
 
 use crate::{
@@ -29,7 +29,8 @@ pub(crate) enum Severity {
 
 pub(crate) struct FindingPolicy {
     pub(crate) fail_on: Impact,
-    pub(crate) must_fail_over: bool,
+    /// Set by the user, or once the program turns out to use several Regions.
+    pub(crate) must_fail_over: Cell<bool>,
     pub(crate) waived: Vec<Weakness>,
     pub(crate) accepted: AcceptedFile,
 }
@@ -57,7 +58,7 @@ pub(crate) struct KeyLabels(BTreeMap<String, String>);
 
 impl FindingPolicy {
     pub(crate) fn impact(&self, weakness: Weakness) -> Impact {
-        match self.must_fail_over && weakness.is_about_failover() {
+        match self.must_fail_over.get() && weakness.is_about_failover() {
             true => Impact::Failure,
             false => weakness.impact(),
         }
@@ -72,7 +73,7 @@ impl FindingPolicy {
         if labels.names_of(found).iter().any(is_waived) {
             Severity::Waived
         } else if weakness.impact() <= self.fail_on
-            || self.must_fail_over && weakness.is_about_failover()
+            || self.must_fail_over.get() && weakness.is_about_failover()
         {
             Severity::Failure
         } else {

@@ -16,7 +16,7 @@ use crate::{
     report::RunEntry,
     run::{Ending, Run},
     scenario::Scenario,
-    trace::{Call, operations},
+    trace::{Call, is_multi_region, operations},
     weakness::Weakness,
 };
 
@@ -52,6 +52,7 @@ impl<'j, 'a> Examination<'j, 'a> {
             front.prepare(job.test.regions.to_vec()).await?;
         }
         let mut labels = KeyLabels::default();
+        let mut setup_calls = Vec::new();
         if let Some(seed) = &options.seed {
             job.cluster.seed(seed, job.account).await?;
             labels
@@ -68,6 +69,7 @@ impl<'j, 'a> Examination<'j, 'a> {
             require_correct("the setup", &setup)?;
             job.keys.settle(&setup.calls).await?;
             labels.add_setup(&setup.calls);
+            setup_calls = setup.calls;
         }
         if let Some(front) = job.proxy.drop_in() {
             job.emulator_state = Some(front.checkpoint().await?);
@@ -84,6 +86,15 @@ impl<'j, 'a> Examination<'j, 'a> {
         let first = run_checked(job).await?;
         require_correct("without any fault, the program", &first)?;
         job.sandbox.keep_caches()?;
+        let mut seeded = options.seed.iter().flat_map(|seed| &seed.keys);
+        if (seeded.any(|key| !key.replicas.is_empty())
+            || is_multi_region(setup_calls.iter().chain(&first.calls)))
+            && !options.policy.must_fail_over.replace(true)
+        {
+            say(
+                "It uses a second Region or a multi-Region key, so it must survive a Region's loss.",
+            );
+        }
         let reference = Reference {
             first,
             inputs,
@@ -220,6 +231,7 @@ impl<'j, 'a> Examination<'j, 'a> {
             let has_lost_data =
                 judgement.has(Weakness::DataLoss) || judgement.has(Weakness::BreaksOnAliasMove);
             let mut entry = self.entry(scenario.to_string(), judgement, Some(&run));
+            entry.has_not_survived = scenario.loses_region() && !run.has_succeeded();
             if !has_lost_data {
                 entry
                     .warnings
@@ -237,11 +249,7 @@ impl<'j, 'a> Examination<'j, 'a> {
         delivery: FaultDelivery,
     ) -> Result<Judgement, Skipped> {
         let options = self.job.test.options;
-        let must_fail_over = options.policy.must_fail_over
-            && matches!(
-                scenario,
-                Scenario::RegionDown(_) | Scenario::RegionSilent(_)
-            );
+        let must_fail_over = options.policy.must_fail_over.get() && scenario.loses_region();
         if run.has_reset && (scenario.changes_keys() || *scenario == Scenario::StaleRead) {
             return Ok(Judgement::doubt(
                 "the program reset the cluster, which ended the fault".to_owned(),

@@ -2,7 +2,7 @@
 //!
 //! `coverage` finds the paths to protect. A `sandbox` shows them to the program through an
 //! `overlay`, as a `copy` or in place. `backup` keeps whatever may really be changed, and `watch`
-//! notices the changes of which there is no backup.
+//! notices the changes of which there is no backup. A drill's commands share one `view`.
 
 pub(crate) mod backup;
 pub(crate) mod changes;
@@ -12,6 +12,7 @@ pub(crate) mod lock;
 pub(crate) mod overlay;
 pub(crate) mod repository;
 pub(crate) mod sandbox;
+pub(crate) mod view;
 pub(crate) mod watch;
 
 use kms_os::error::{FileError, io_error};

@@ -11,7 +11,10 @@ use std::{
 
 use crate::{
     error::Error,
-    files::{backup::Backup, overlay::EnterArgs},
+    files::{
+        backup::Backup,
+        overlay::{EnterArgs, JoinArgs},
+    },
     progress,
 };
 
@@ -22,6 +25,8 @@ const MAX_PRINTED_FILES: usize = 10;
 pub enum HelperCommand {
     /// Run a command with overlays over the user's files.
     Enter(EnterArgs),
+    /// Run a command with the overlays of another.
+    Join(JoinArgs),
     /// Clean up after a test, once standard input ends.
     Watchdog {
         /// The test's record.
@@ -36,6 +41,7 @@ impl HelperCommand {
     pub fn run(self) -> ExitCode {
         let result = match self {
             Self::Enter(args) => args.run().map_err(Error::from),
+            Self::Join(args) => args.run().map_err(Error::from),
             Self::Watchdog { record, workspace } => watch(&record, &workspace),
         };
         let Err(error) = result else {

@@ -49,7 +49,7 @@ pub(crate) struct TestContext<'a> {
 
 pub(crate) struct Job<'a> {
     pub(crate) test: TestContext<'a>,
-    pub(crate) sandbox: Sandbox<'a>,
+    pub(crate) sandbox: Sandbox,
     pub(crate) cluster: TestCluster,
     pub(crate) proxy: Proxy,
     pub(crate) keys: Keys,
@@ -71,15 +71,8 @@ impl<'a> Job<'a> {
     /// The cluster does not run yet.
     pub(crate) async fn create(test: TestContext<'a>, number: usize) -> Result<Self, Error> {
         let options = test.options;
-        let backup = Backup(&test.record.path);
-        let sandbox = Sandbox::create(
-            test.isolation,
-            test.coverage,
-            backup,
-            test.workspace,
-            number,
-        )
-        .await?;
+        let sandbox =
+            Sandbox::create(test.isolation, test.coverage, test.workspace, number).await?;
         let proxy = Proxy::start(options.port).await;
         let mut proxy = proxy.map_err(|error| Error::Listen(options.port, error))?;
         // In the record, so that its keys outlast a test that is killed.
@@ -140,7 +133,7 @@ impl<'a> Job<'a> {
     pub(crate) async fn reset(&mut self, run_name: &str) -> Result<(), Error> {
         self.keep_new_keys().await?;
         self.run_name = run_name.to_owned();
-        self.sandbox.reset()?;
+        self.sandbox.reset(&Backup(&self.test.record.path))?;
         if std::mem::take(&mut self.is_cluster_changed) {
             self.cluster.restore().await?;
         }

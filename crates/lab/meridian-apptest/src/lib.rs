@@ -33,6 +33,7 @@ use kms_os::{error::explain, say, signal::Interrupt, table::escape_text, verdict
 use meridian_report::Verdict;
 use std::io::{self, Write};
 
+pub use files::view::{FileView, ViewError};
 pub use helper::HelperCommand;
 pub use options::{EXAMPLES, TestArgs};
 

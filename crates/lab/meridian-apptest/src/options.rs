@@ -19,13 +19,11 @@ use std::{
 use crate::{
     accepted::{AcceptedFile, FindingPolicy},
     error::Error,
-    files::{Isolation, coverage::path_candidates},
+    files::{Isolation, coverage::outside_program},
     progress,
     weakness::{Impact, Weakness, value_name},
 };
 
-/// These programs hand paths to a daemon or need privileges, so they would not see an overlay.
-const OUTSIDE_PROGRAMS: [&str; 5] = ["docker", "docker-compose", "podman", "nerdctl", "sudo"];
 const DEFAULT_TIME_LIMIT_MS: u64 = 300_000;
 
 /// The examples in `--help`.
@@ -234,16 +232,7 @@ impl Options {
         {
             options.isolation_without_overlay = Isolation::InPlace;
         }
-        let names: Vec<String> = options
-            .words()
-            .flat_map(|word| path_candidates(word))
-            .collect();
-        let is_named = |program: &&str| {
-            names
-                .iter()
-                .any(|name| Path::new(name).ends_with(program) && !Path::new(name).is_dir())
-        };
-        options.isolation = match OUTSIDE_PROGRAMS.into_iter().find(is_named) {
+        options.isolation = match outside_program(options.words()) {
             _ if args.copy => Isolation::Copy,
             _ if args.in_place => Isolation::InPlace,
             Some(program) => {
@@ -324,7 +313,7 @@ fn policy(args: &TestArgs) -> Result<FindingPolicy, Error> {
     };
     Ok(FindingPolicy {
         fail_on: args.fail_on.unwrap_or(Impact::Failure),
-        must_fail_over: args.must_survive.is_some(),
+        must_fail_over: args.must_survive.is_some().into(),
         waived: args.waive.clone(),
         accepted: accepted.map_err(Error::Options)?,
     })

@@ -1,4 +1,4 @@
-//! The result of a test. Its JSON form is an interface: fields are added, never renamed.
+//! The result of a test. Its JSON form is an interface: within a version, fields are only added.
 
 mod files;
 mod html;
@@ -23,6 +23,8 @@ use crate::{
     weakness::{Impact, Observation, Weakness, value_name},
 };
 
+const VERSION: u32 = 2;
+
 /// A judged run, with its output redacted.
 #[derive(Default)]
 pub(crate) struct RunEntry {
@@ -37,6 +39,8 @@ pub(crate) struct RunEntry {
     pub(crate) warnings: Vec<&'static str>,
     /// Whether the program was stopped while it waited for a response.
     pub(crate) was_waiting: bool,
+    /// Whether a Region was lost, and the program did not succeed.
+    pub(crate) has_not_survived: bool,
     /// The files that it has written or deleted.
     pub(crate) files: Vec<String>,
     pub(crate) destroyed_outputs: Vec<String>,
@@ -46,7 +50,10 @@ pub(crate) struct RunEntry {
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
+    version: u32,
     pub(crate) verdict: Verdict,
+    /// Whether the program need not survive a Region's loss, and has not.
+    single_region: bool,
     command: String,
     /// Why the test ended early, followed by the output of the command that failed.
     stopped: Option<String>,
@@ -79,7 +86,9 @@ struct SkippedRun {
 #[derive(Debug, Clone, Serialize)]
 struct Finding {
     name: Weakness,
-    /// Why another Region refuses the call, as the twin names it.
+    /// Why another Region refuses the call, as the twin names it, or else the name.
+    cause: String,
+    #[serde(skip)]
     precise_cause: Option<Cause>,
     /// The names and call ids under which it can be accepted.
     #[serde(skip)]
@@ -108,13 +117,35 @@ struct Finding {
 struct RunResult {
     name: String,
     fault: String,
-    verdict: Verdict,
+    verdict: RunVerdict,
     detail: String,
     calls: usize,
     seconds: f64,
     /// Also those that an earlier run has shown.
     #[serde(skip)]
     findings: Vec<Finding>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum RunVerdict {
+    /// The program did not survive a Region's loss, and that does not fail the test.
+    Excused,
+    #[serde(untagged)]
+    Judged(Verdict),
+}
+
+impl RunVerdict {
+    fn judged(self) -> Option<Verdict> {
+        match self {
+            Self::Excused => None,
+            Self::Judged(verdict) => Some(verdict),
+        }
+    }
+
+    fn word(self) -> &'static str {
+        self.judged().map_or("EXCUSED", Verdict::word)
+    }
 }
 
 impl Severity {
@@ -130,7 +161,9 @@ impl Severity {
 impl Report {
     pub(crate) fn new(options: &Options, isolation: Isolation) -> Self {
         Self {
+            version: VERSION,
             verdict: Verdict::Inconclusive,
+            single_region: false,
             command: shell_words::join(&options.command),
             stopped: None,
             findings: Vec::new(),
@@ -172,10 +205,14 @@ impl Report {
             .map(|found| Finding::new(options, name, &entry, found))
             .collect();
         let verdict = match entry.judgement.doubt {
-            _ if findings.iter().any(|it| it.severity == Severity::Failure) => Verdict::Failed,
-            Some(_) => Verdict::Inconclusive,
-            None => Verdict::Passed,
+            _ if findings.iter().any(|it| it.severity == Severity::Failure) => {
+                RunVerdict::Judged(Verdict::Failed)
+            }
+            Some(_) => RunVerdict::Judged(Verdict::Inconclusive),
+            None if entry.has_not_survived => RunVerdict::Excused,
+            None => RunVerdict::Judged(Verdict::Passed),
         };
+        self.single_region |= entry.has_not_survived && !options.policy.must_fail_over.get();
         let mut details = Vec::from_iter(entry.judgement.doubt.or(entry.ending));
         for finding in &findings {
             details.push(format!(
@@ -267,7 +304,12 @@ impl Report {
                 .then(|| "no run applies to this program".into())
         });
         let stopped = self.stopped.iter().map(|_| Verdict::Inconclusive);
-        self.verdict = Verdict::overall(self.runs.iter().map(|run| run.verdict).chain(stopped));
+        self.verdict = Verdict::overall(
+            self.runs
+                .iter()
+                .map(|run| run.verdict.judged().unwrap_or(Verdict::Passed))
+                .chain(stopped),
+        );
     }
 
     pub(crate) fn write(&self, directory: &Path) -> Result<(), Error> {
@@ -288,14 +330,23 @@ impl Report {
     fn count(&self, verdict: Verdict) -> usize {
         self.runs
             .iter()
-            .filter(|run| run.verdict == verdict)
+            .filter(|run| run.verdict.judged() == Some(verdict))
             .count()
     }
 
     fn summary(&self) -> String {
         let passed = self.count(Verdict::Passed);
+        let excused = match self
+            .runs
+            .iter()
+            .filter(|it| it.verdict == RunVerdict::Excused)
+            .count()
+        {
+            0 => String::new(),
+            count => format!(", {count} excused"),
+        };
         format!(
-            "{passed} {} passed, {} failed, {} could not be judged{}.",
+            "{passed} {} passed, {} failed, {} could not be judged{excused}{}.",
             if passed == 1 { "run" } else { "runs" },
             self.count(Verdict::Failed),
             self.count(Verdict::Inconclusive),
@@ -388,6 +439,9 @@ impl Finding {
         );
         Self {
             name,
+            cause: found
+                .cause
+                .map_or_else(|| name.to_string(), |it| it.name().to_owned()),
             precise_cause: found.cause,
             waivable_as: entry.labels.names_of(found),
             default_fix,

@@ -157,6 +157,10 @@ impl Plan {
 }
 
 impl Scenario {
+    pub(crate) fn loses_region(&self) -> bool {
+        matches!(self, Self::RegionDown(_) | Self::RegionSilent(_))
+    }
+
     /// Returns `true` if the keys are changed before the run, instead of its requests.
     pub(crate) fn changes_keys(&self) -> bool {
         matches!(

@@ -92,8 +92,8 @@ pub(crate) async fn handle(
     let uri = request.uri().to_string();
     let headers = request.headers().clone();
     let call = match front.accept(request, PEER).await {
-        Ok(call) => Arc::new(call),
-        Err(response) => return Ok(response),
+        (call, Ok(())) => Arc::new(call),
+        (call, Err(error)) => return Ok(call.fail(error).await),
     };
     let response = match record_if_region_is_lost(recording, &call, &uri, &headers) {
         Some((_open, fault)) => match befall(&fault, call.clone().run())
@@ -117,7 +117,9 @@ fn record_if_region_is_lost<'a>(
     headers: &http::HeaderMap,
 ) -> Option<(OpenCall<'a>, CallFault)> {
     let region = match &recording.lock().scenario {
-        Some(Scenario::RegionDown(it) | Scenario::RegionSilent(it)) if it == request.region() => {
+        Some(Scenario::RegionDown(it) | Scenario::RegionSilent(it))
+            if request.regions().any(|region| region == it) =>
+        {
             it.clone()
         }
         _ => return None,

@@ -47,6 +47,8 @@ const CACHES_IN_HOME: [&str; 7] = [
     ".cache", ".cargo", ".rustup", ".npm", ".m2", ".nuget", "go/pkg",
 ];
 const CACHE_MARKS: [&str; 2] = ["pyvenv.cfg", "CACHEDIR.TAG"];
+/// These programs hand paths to a daemon or need privileges, so they would not see an overlay.
+const OUTSIDE_PROGRAMS: [&str; 5] = ["docker", "docker-compose", "podman", "nerdctl", "sudo"];
 const SEPARATORS: &str = " \t\n'\"`=,:;|&<>()[]{}@?";
 
 #[derive(Clone)]
@@ -237,6 +239,15 @@ pub(super) fn locate(path: &Path) -> PathBuf {
 
 pub(super) fn link_target(link: &Path) -> Option<PathBuf> {
     Some(locate(&link.parent()?.join(fs::read_link(link).ok()?)))
+}
+
+/// Returns a program in these words whose work would not see an overlay.
+pub(crate) fn outside_program<'a>(words: impl Iterator<Item = &'a String>) -> Option<&'static str> {
+    let names = Vec::from_iter(words.flat_map(|word| path_candidates(word)));
+    OUTSIDE_PROGRAMS.into_iter().find(|program| {
+        let mut paths = names.iter().map(Path::new);
+        paths.any(|path| path.ends_with(program) && !path.is_dir())
+    })
 }
 
 /// Returns the parts of an argument that may be paths, as in `--in=a`, `fileb://a` or a script.

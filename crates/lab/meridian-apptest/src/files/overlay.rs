@@ -37,6 +37,15 @@ pub struct EnterArgs {
     command: Vec<OsString>,
 }
 
+/// The arguments of a process that takes the overlays of another, and then becomes the command.
+#[derive(Debug, Args)]
+pub struct JoinArgs {
+    /// The process that has mounted them.
+    holder: u32,
+    #[arg(last = true)]
+    command: Vec<OsString>,
+}
+
 /// Returns the directories to mount over, or why there are none.
 pub(super) fn mount_points(coverage: &Coverage, covers_home: bool) -> Result<Vec<PathBuf>, String> {
     let mounted = mounts::mount_points();
@@ -142,14 +151,27 @@ impl EnterArgs {
                 bind(&in_tree("home/.aws")?, &aws)?;
             }
         }
-        // The current directory still refers to what lies below the overlay.
-        env::set_current_dir(&here).map_err(io_error("enter", &here))?;
-        match self.command.split_first() {
-            Some((program, arguments)) => Err(io_error("run", Path::new(program))(
-                Command::new(program).args(arguments).exec(),
-            )),
-            None => Ok(()),
-        }
+        become_command(&here, &self.command)
+    }
+}
+
+impl JoinArgs {
+    /// Returns only if there is no command, or on an error.
+    pub(crate) fn run(self) -> Result<(), FileError> {
+        let here = env::current_dir().map_err(io_error("find", Path::new(".")))?;
+        mounts::join_namespace(self.holder).map_err(io_error("join the overlay of", &here))?;
+        become_command(&here, &self.command)
+    }
+}
+
+fn become_command(here: &Path, command: &[OsString]) -> Result<(), FileError> {
+    // The current directory still refers to what lies below the overlay.
+    env::set_current_dir(here).map_err(io_error("enter", here))?;
+    match command.split_first() {
+        Some((program, arguments)) => Err(io_error("run", Path::new(program))(
+            Command::new(program).args(arguments).exec(),
+        )),
+        None => Ok(()),
     }
 }
 

@@ -39,10 +39,9 @@ pub(crate) enum Checkpoint {
     AfterReset,
 }
 
-pub(crate) struct Sandbox<'a> {
+pub(crate) struct Sandbox {
     isolation: Isolation,
-    coverage: &'a Coverage,
-    backup: Backup<'a>,
+    coverage: Coverage,
     directory: PathBuf,
     current: PathBuf,
     home: PathBuf,
@@ -51,11 +50,10 @@ pub(crate) struct Sandbox<'a> {
     caches: Vec<PathBuf>,
 }
 
-impl<'a> Sandbox<'a> {
+impl Sandbox {
     pub(crate) async fn create(
         isolation: Isolation,
-        coverage: &'a Coverage,
-        backup: Backup<'a>,
+        coverage: &Coverage,
         workspace: &Workspace,
         job: usize,
     ) -> Result<Self, Error> {
@@ -64,8 +62,7 @@ impl<'a> Sandbox<'a> {
         fs::create_dir_all(current.join("tmp")).map_err(io_error("create", &current))?;
         let mut sandbox = Self {
             isolation,
-            coverage,
-            backup,
+            coverage: coverage.clone(),
             directory,
             home: current.join("home"),
             current,
@@ -174,12 +171,10 @@ impl<'a> Sandbox<'a> {
     }
 
     /// Returns to the files that the setup has left.
-    pub(crate) fn reset(&self) -> Result<(), Error> {
+    pub(crate) fn reset(&self, backup: &Backup<'_>) -> Result<(), Error> {
         let tree = self.tree(Checkpoint::AfterSetup);
         match self.isolation {
-            Isolation::InPlace => Ok(self
-                .backup
-                .restore(&self.coverage.state, &tree.join("files"))?),
+            Isolation::InPlace => Ok(backup.restore(&self.coverage.state, &tree.join("files"))?),
             Isolation::Overlay | Isolation::Copy => self.mirror(&tree, &self.current),
         }
     }
@@ -232,7 +227,7 @@ impl<'a> Sandbox<'a> {
         let mut budget = MAX_TOTAL_BYTES;
         let changes = pairs
             .iter()
-            .flat_map(|pair| pair.changes(self.coverage, &mut budget));
+            .flat_map(|pair| pair.changes(&self.coverage, &mut budget));
         changes
             .map(|change| FileChange {
                 path: self.shortened(&change.path),
@@ -316,7 +311,7 @@ impl<'a> Sandbox<'a> {
     async fn try_overlays(&mut self, covers_home: bool) -> Result<(), Error> {
         remove_tree(&self.current.join("files"))?;
         self.mounts =
-            overlay::mount_points(self.coverage, covers_home).map_err(Error::NoOverlay)?;
+            overlay::mount_points(&self.coverage, covers_home).map_err(Error::NoOverlay)?;
         for point in &self.mounts {
             let upper = below(&self.current.join("files"), point);
             fs::create_dir_all(&upper)
@@ -350,9 +345,9 @@ impl<'a> Sandbox<'a> {
         )?)
     }
 
-    fn copy(&self) -> PlainCopy<'a> {
+    fn copy(&self) -> PlainCopy<'_> {
         PlainCopy {
-            coverage: self.coverage,
+            coverage: &self.coverage,
             tree: self.current.join("files"),
         }
     }

@@ -32,19 +32,19 @@ pub(crate) struct ChangedFile {
     pub(crate) keys: String,
 }
 
-pub(crate) struct FileWatch<'a> {
-    coverage: &'a Coverage,
-    record: &'a Path,
+pub(crate) struct FileWatch {
+    coverage: Coverage,
+    record: PathBuf,
     roots: Vec<PathBuf>,
     /// `None` if there are too many files.
     before: Option<FileStamps>,
 }
 
-impl<'a> FileWatch<'a> {
+impl FileWatch {
     pub(crate) fn start(
-        coverage: &'a Coverage,
+        coverage: &Coverage,
         isolation: Isolation,
-        record: &'a Path,
+        record: &Path,
     ) -> Result<Self, FileError> {
         let exposed = coverage
             .roots
@@ -54,8 +54,8 @@ impl<'a> FileWatch<'a> {
         let roots = outermost(exposed.chain(uncovered).cloned().collect());
         let watch = Self {
             before: stamps(coverage, &roots),
-            coverage,
-            record,
+            coverage: coverage.clone(),
+            record: record.to_owned(),
             roots,
         };
         if !watch.roots.is_empty() {
@@ -66,8 +66,11 @@ impl<'a> FileWatch<'a> {
     }
 
     /// Returns the changes other than `kept`, or `None` if there are too many files to tell.
-    pub(crate) fn finish(self, kept: &[KeptFile]) -> Result<Option<Vec<ChangedFile>>, FileError> {
-        let Some((before, after)) = self.before.as_ref().zip(stamps(self.coverage, &self.roots))
+    pub(crate) fn finish(&self, kept: &[KeptFile]) -> Result<Option<Vec<ChangedFile>>, FileError> {
+        let Some((before, after)) = self
+            .before
+            .as_ref()
+            .zip(stamps(&self.coverage, &self.roots))
         else {
             return Ok(None);
         };

@@ -13,7 +13,7 @@ impl Report {
         let runs = html! {
             @for run in &self.runs {
                 tr {
-                    td.mark.(class_of(run.verdict)) { (run.verdict.word()) }
+                    td.mark.(run.verdict.judged().map_or("open", class_of)) { (run.verdict.word()) }
                     td { code { (run.name) } }
                     td { (run.fault) }
                     td.detail { (run.detail) }

@@ -9,13 +9,18 @@ impl Report {
         let case = |name: &str, seconds, verdict, detail: &str| TestCase {
             name: name.to_owned(),
             seconds,
-            verdict: Some(verdict),
+            verdict,
             detail: detail.to_owned(),
         };
         let runs = self.runs.iter().map(|run| {
             let findings: Vec<String> = run.findings.iter().map(Finding::text).collect();
             let detail = format!("{}\n\n{}", run.detail, findings.join("\n"));
-            case(&run.name, run.seconds, run.verdict, detail.trim_end())
+            case(
+                &run.name,
+                run.seconds,
+                run.verdict.judged(),
+                detail.trim_end(),
+            )
         });
         let skipped = self.skipped.iter().map(|run| TestCase {
             name: run.name.clone(),
@@ -26,7 +31,7 @@ impl Report {
         let stopped = self
             .stopped
             .iter()
-            .map(|why| case("test", 0.0, Verdict::Inconclusive, why));
+            .map(|why| case("test", 0.0, Some(Verdict::Inconclusive), why));
         let suite = TestSuite {
             name: self.command.clone(),
             class: "meridian.test".to_owned(),

@@ -29,6 +29,9 @@ impl Report {
     /// Returns what the verdict alone would hide, such as `notes: no-recovery; 1 warning`.
     pub(super) fn verdict_remarks(&self) -> Option<String> {
         let mut parts = Vec::new();
+        if self.single_region {
+            parts.push("a single-Region program, which stops with its Region".into());
+        }
         for (severity, label) in [
             (Severity::Failure, "failures"),
             (Severity::Note, "notes"),

@@ -27,7 +27,7 @@ impl Report {
         for run in self
             .runs
             .iter()
-            .filter(|run| run.verdict == Verdict::Inconclusive)
+            .filter(|run| run.verdict.judged() == Some(Verdict::Inconclusive))
         {
             parts.push(escape_text(&format!("Not judged, {}: {}", run.name, run.detail)) + "\n");
         }

@@ -131,6 +131,10 @@ pub mod mounts {
         unsupported(REASON)
     }
 
+    pub fn join_namespace(_pid: u32) -> io::Result<()> {
+        unsupported(REASON)
+    }
+
     pub fn mount_overlay(_point: &Path, _layer: &[OwnedFd; 3]) -> io::Result<()> {
         unsupported(REASON)
     }

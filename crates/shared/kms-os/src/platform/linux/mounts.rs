@@ -10,7 +10,7 @@ use std::{
     ffi::CString,
     fs, io,
     os::{
-        fd::{AsRawFd, OwnedFd},
+        fd::{AsFd, AsRawFd, OwnedFd},
         unix::fs::FileTypeExt,
     },
     path::{Path, PathBuf},
@@ -43,6 +43,18 @@ pub fn enter_namespace() -> io::Result<()> {
         "/",
         MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC,
     )?)
+}
+
+/// Enters the namespaces that [`enter_namespace`] gave to the process `pid`. This one must have no
+/// other thread.
+pub fn join_namespace(pid: u32) -> io::Result<()> {
+    let [user, mounts] = ["user", "mnt"].map(|name| format!("/proc/{pid}/ns/{name}"));
+    let join = |file: &fs::File| rustix::thread::move_into_link_name_space(file.as_fd(), None);
+    let mounts = fs::File::open(mounts)?;
+    if fs::read_link(&user)? != fs::read_link("/proc/self/ns/user")? {
+        join(&fs::File::open(user)?)?;
+    }
+    Ok(join(&mounts)?)
 }
 
 /// Mounts an overlay of a lower, an upper and a work directory.
