@@ -247,7 +247,7 @@ def test_the_drill_fails(binary, tmp_path, monkeypatch, name):
             stack.enter_context(lying_proxy(cluster, case.lie))
         result = meridian(*words, "--rate", 5, "--keys", 1, check=False, timeout_s=900)
     report = json.loads(result.stdout)
-    assert (result.returncode, report["outcome"]) == (1, "failed"), result.stderr
+    assert (result.returncode, report["verdict"]) == (1, "failed"), result.stderr
     failed = [check["name"] for check in report["checks"] if not check["held"]]
     for expected in case.fails:
         assert any(re.fullmatch(re.sub("{.*?}", ".*", expected), it) for it in failed), (expected, report["checks"])

@@ -20,10 +20,10 @@ CAUSES = {
     "twin-alias": {"single-region-key"},
     "single-region-key": {"single-region-key"},
     "no-replica": {"no-replica"},
-    "alias-missing": {"alias-missing"},
+    "alias-missing": {"alias"},
     "pinned-arn": {"pinned-arn"},
-    "policy-missing": {"policy-missing"},
-    "grant-missing": {"grant-missing"},
+    "policy-missing": {"key-policy", "identity-policy"},
+    "grant-missing": {"grant"},
     "home-sts": {"sts-dependency"},
     "no-timeout": {"hang"},
     "no-failover": {"no-failover"},
@@ -47,7 +47,7 @@ def consequences(design):
     if design.warms_up:
         found.add("crash")
     if design.key in ("single-region", "unreplicated") and design.naming == "alias":
-        found.add("alias-missing")
+        found.add("alias")
     return found
 
 
@@ -64,6 +64,8 @@ def run_drill(directory, seed):
     # A correct service waits for up to three timeouts of a second in one request.
     flags = ["--app-rto", "8s", "--probe-timeout", "6s"]
     flags += [] if draw(seed).is_worker else ["--probe", f"http://127.0.0.1:{port}/"]
+    # These services have no check, may be root, and never renew a session or a data key.
+    flags += ["--waive", "earlier-data,permissions,return"] + ["--waive=serving"] * ("cached" in draw(seed).plaintext)
     flags += ["--setup", shlex.join([*service, "setup"])]
     return subprocess.run(
         [settings.BINARY, "drill", "run", "aws-outage", "--json", *flags, "--", *service, str(port)],
@@ -93,16 +95,16 @@ def test_the_verdict_and_its_cause_follow_from_the_design(binary, tmp_path_facto
         report = json.loads(done.stdout)
         print(drills.why(done))
         assert programs.left_behind(directory) == []
-        require(report["outcome"] != "inconclusive", "the drill reaches a verdict", excuse=drills.why(done))
+        require(report["verdict"] != "inconclusive", "the drill reaches a verdict", excuse=drills.why(done))
         assert report["faults"], f"the service did not work before the outage: {report['stopped']}"
 
         findings, data = report["application"]["findings"], report["application"]["data"]
         print(json.dumps({"findings": findings, "data": data}, indent=2))
         named = {finding["cause"] for finding in findings}
         if design.kind in CORRECT:
-            assert (report["outcome"], done.returncode, named) == ("passed", 0, set())
+            assert (report["verdict"], done.returncode, named) == ("passed", 0, set())
         else:
-            assert (report["outcome"], done.returncode) == ("failed", 1)
+            assert (report["verdict"], done.returncode) == ("failed", 1)
             causes = [CAUSES[defect] for defect in defects(design.kind)]
             assert all(named & it for it in causes), "a cause is not named"
             assert named <= consequences(design).union(*causes), "a wrong cause is named"

@@ -29,8 +29,8 @@ from harness.real_programs import (
 
 pytestmark = pytest.mark.full
 
-CLAIMS = {"serving", "writes", "earlier-data", "starts", "permissions"}
-EVERY_USE = CLAIMS - {"permissions"}
+CLAIMS = {"serving", "writes", "earlier-data", "starts", "permissions", "return"}
+EVERY_USE = CLAIMS - {"permissions", "return"}
 ONLY_PRESENCE = {"ciphertext", "access_key_id", "error", "command", "probe-command", "check", "restart", "failover"}
 RECORDINGS = os.environ.get("MERIDIAN_RECORDINGS")
 
@@ -63,8 +63,10 @@ CONFIGURATIONS = {
         also_true={"no-failover", "crash"},
     ),
     # Its first start in eu-west-1 encrypts its root key anew there, so only that start reads earlier data.
-    "vault-standby": Configuration(Deployment(vault("eu-west-1"), "replicated", "user")),
-    "vault-switched": Configuration(Deployment(vault("us-east-1", failover="switch"), "replicated", "user")),
+    "vault-standby": Configuration(Deployment(vault("eu-west-1"), "replicated", "user"), waivers=("serving",)),
+    "vault-switched": Configuration(
+        Deployment(vault("us-east-1", failover="switch"), "replicated", "user"), waivers=("serving",)
+    ),
     "vault-replaced": Configuration(
         Deployment(vault("us-east-1", failover="replace"), "replicated"), waivers=("permissions",)
     ),
@@ -76,12 +78,10 @@ CONFIGURATIONS = {
     ),
     # sops tries the keys in the file's order, and has no timeout.
     "sops-home-first": Configuration(Deployment(sops("home-first"), "two-keys"), broken=EVERY_USE, causes={"hang"}),
-    "sops-spare-first": Configuration(
-        Deployment(sops("spare-first"), "two-keys", "user"), waivers=("writes", "starts")
-    ),
+    "sops-spare-first": Configuration(Deployment(sops("spare-first"), "two-keys", "user")),
     "sops-age-fallback": Configuration(
         Deployment(sops("age-fallback"), "single-region"),
-        waivers=("writes", "earlier-data", "starts", "permissions"),
+        waivers=("serving", "earlier-data", "starts", "permissions"),
         has_offline_fallback=True,
     ),
     "sops-encrypts-to-both": Configuration(
@@ -104,7 +104,7 @@ CONFIGURATIONS = {
     ),
     "node-no-timeout": Configuration(Deployment(node("no-timeout"), "replicated"), broken=EVERY_USE, causes={"hang"}),
     "node-role-for-primary-key": Configuration(
-        Deployment(node(), "replicated", "role-for-primary-key"), broken=CLAIMS, causes={"policy-missing"}
+        Deployment(node(), "replicated", "role-for-primary-key"), broken=CLAIMS - {"return"}, causes={"identity-policy"}
     ),
     "node-default-sts": Configuration(
         Deployment(node("default-sts"), "replicated", "role"), broken={"starts"}, causes={"sts-dependency"}
@@ -113,14 +113,14 @@ CONFIGURATIONS = {
         Deployment(node("mac"), "unreplicated-mac"),
         broken=EVERY_USE,
         causes={"no-replica"},
-        also_true={"alias-missing"},
+        also_true={"alias"},
     ),
     "node-role-and-mac": Configuration(Deployment(node("mac"), "replicated-mac", "role")),
     "node-request-alias": Configuration(Deployment(node(), "replicated", "user-by-alias")),
     "java-alias-missing": Configuration(
         Deployment(java("alias-for-writes"), "home-alias", "user"),
         broken={"serving", "writes", "starts"},
-        causes={"alias-missing"},
+        causes={"alias"},
     ),
     "java-pinned-arn": Configuration(
         Deployment(java("home-arn"), "replicated"), broken=EVERY_USE, causes={"pinned-arn"}
@@ -141,7 +141,7 @@ def drill_flags(configuration, proves):
     else:
         commands["--probe-command"] = program.probe
     if proves:
-        flags += ["--prove", *(f"--waive={claim}" for claim in configuration.waivers)]
+        flags += [f"--waive={claim}" for claim in configuration.waivers]
         commands["--check"] = program.check or program.read
     flags += [f"{flag}={shlex.join(deployment.with_identity(words))}" for flag, words in commands.items() if words]
     if RECORDINGS:
@@ -163,7 +163,7 @@ def run_drill(configuration, directory, proves):
     assert programs.left_behind(directory) == []
     assert report["faults"], f"the program did not work before the outage: {report['stopped']}"
     print(json.dumps({part: report["application"][part] for part in ("claims", "findings")}, indent=2))
-    assert (done.returncode == 0) == (report["outcome"] == "passed")
+    assert (done.returncode == 0) == (report["verdict"] == "passed")
     return report
 
 
@@ -183,7 +183,7 @@ def named_causes(report):
 def assert_right_causes(configuration, report):
     named = named_causes(report)
     assert named <= configuration.causes | configuration.also_true, "a wrong cause is named"
-    assert named & configuration.causes or report["outcome"] != "failed", "the cause is not named"
+    assert named & configuration.causes or report["verdict"] != "failed", "the cause is not named"
 
 
 def without_details(members):
@@ -194,7 +194,7 @@ def without_details(members):
         if isinstance(members[name], str):
             members[name] = "-"
     if "restarts" in members:
-        return {name: members[name] for name in ("restarts", "checks", "failover", "ended")}
+        return {name: members[name] for name in ("restarts", "checks", "failover", "ended", "returned")}
     return members
 
 
@@ -204,8 +204,8 @@ def record(name, directory, report, proves):
     waivers = CONFIGURATIONS[name].waivers if proves else ()
     recording = {
         "evidence": json.loads((directory / "evidence.json").read_text(), object_hook=without_details),
-        "flags": {"prove": proves, "waive": waivers, "app_rto_ms": real_outage.RTO_S * 1000},
-        "expected": {"outcome": report["outcome"], "claims": states(report), "causes": sorted(named_causes(report))},
+        "flags": {"waive": waivers, "app_rto_ms": real_outage.RTO_S * 1000},
+        "expected": {"outcome": report["verdict"], "claims": states(report), "causes": sorted(named_causes(report))},
     }
     folder = pathlib.Path(RECORDINGS)
     folder.mkdir(parents=True, exist_ok=True)
@@ -238,7 +238,7 @@ def test_a_proof_passes_a_correct_program_and_refutes_a_broken_one(binary, tmp_p
         if configuration.broken:
             assert claims_in(report, "refuted") & configuration.broken, "no broken claim is refuted"
         else:
-            assert claims_in(report, "shown") >= CLAIMS - set(configuration.waivers)
+            assert claims_in(report, "not-checked") <= set(configuration.waivers)
             assert not claims_in(report, "refuted")
         if configuration.deployment.identity != "root":
             callers = report["application"]["identities"]
@@ -250,16 +250,14 @@ def test_a_proof_passes_a_correct_program_and_refutes_a_broken_one(binary, tmp_p
 
 
 @pytest.mark.parametrize("name", [name for name, it in CONFIGURATIONS.items() if not it.has_offline_fallback])
-def test_a_plain_drill_passes_a_broken_program_only_with_a_warning(binary, tmp_path_factory, name):
+def test_a_drill_without_a_check_never_passes_a_broken_program(binary, tmp_path_factory, name):
     configuration = CONFIGURATIONS[name]
 
     def case():
         directory = tmp_path_factory.mktemp(f"{name}-plain-")
         report = run_drill(configuration, directory, proves=False)
         assert not claims_in(report, "shown") & configuration.broken, "a broken claim is shown"
-        warned = {claim for claim in CLAIMS for warning in report.get("warnings", []) if warning.startswith(claim)}
-        is_warned = report["outcome"] == "passed" and configuration.broken <= warned
-        drills.require_outcome(report, "failed" if configuration.broken and not is_warned else "passed")
+        assert report["verdict"] != ("passed" if configuration.broken else "failed")
         assert_right_causes(configuration, report)
         record(name, directory, report, proves=False)
 

@@ -55,8 +55,9 @@ class Ledger:
         (self.directory / "config").write_text(profile)
         self.env |= {"AWS_CONFIG_FILE": str(self.directory / "config"), "AWS_PROFILE": "app"}
 
-    def drill(self, outcome, *flags, built_in=False, rto="4s"):
+    def drill(self, outcome, *flags, built_in=False, rto="4s", waive=""):
         """Returns each claim's state."""
+        flags = (f"--waive={waive}", *flags) if waive else flags
         tables = {"aws-rules": True, "load": LOAD, "targets": TARGETS | {"app-rto": rto}}
         own = [drills.write_drill(self.directory, *STEPS, **tables), *drills.on(self.cluster)]
         first_name = self.name
@@ -98,11 +99,11 @@ both_drills = pytest.mark.parametrize("built_in", [False, pytest.param(True, mar
 
 @both_drills
 def test_data_that_only_kms_could_read_is_not_checked_and_a_check_refutes_it(ledger, built_in):
-    claims = ledger.drill("passed", *ledger.started("pinned"), built_in=built_in)
+    claims = ledger.drill("inconclusive", *ledger.started("pinned"), built_in=built_in, rto="20s")
     assert (claims["serving"], claims["writes"], claims["earlier-data"]) == ("shown", "shown", "not-checked")
     assert "not checked: earlier-data" in ledger.printed.strip().splitlines()[0]
     assert any(it.startswith("earlier-data is not checked") and "--check" in it for it in ledger.report["warnings"])
-    assert "stay readable" not in ledger.printed and ledger.printed.count("Meridian itself: ") == 1
+    assert "stay readable" not in ledger.printed and "Meridian itself" not in ledger.printed
 
     claims = ledger.drill("failed", *ledger.check, *ledger.started("pinned"), built_in=built_in)
     assert (claims["earlier-data"], ledger.causes) == ("refuted", {"partial-failover"})
@@ -117,12 +118,13 @@ def test_a_worker_whose_writes_need_both_regions_fails(ledger, built_in):
 
 @both_drills
 def test_a_standby_that_reads_the_lost_regions_data_passes(ledger, built_in):
-    assert ledger.drill("passed", *ledger.started("standby", "/old"), built_in=built_in)["earlier-data"] == "shown"
+    flags = ledger.started("standby", "/old")
+    assert ledger.drill("passed", *flags, built_in=built_in, rto="20s", waive="permissions")["earlier-data"] == "shown"
 
 
 def test_a_service_with_the_role_of_its_profile_is_proved_and_its_requests_are_charted(ledger):
     ledger.role(Resource="*", Condition={"StringLike": {"kms:RequestAlias": "alias/*"}})
-    claims = ledger.drill("passed", "--prove", *ledger.check, *ledger.started("correct"), rto="20s")
+    claims = ledger.drill("passed", *ledger.check, *ledger.started("correct"), rto="20s")
     assert set(claims.values()) == {"shown"}
     assert ledger.application["identities"] == [f"arn:aws:sts::{settings.ACCOUNT}:assumed-role/{ledger.name}"]
     page = drills.Page((ledger.latest / "report.html").read_text())
@@ -138,7 +140,7 @@ def test_a_cached_session_of_the_aws_cli_does_not_outlast_a_restart(ledger):
 def test_a_role_that_may_use_only_the_primary_is_refuted(ledger):
     ledger.role(Resource=f"arn:aws:kms:{HOME}:*:key/*")
     assert ledger.drill("failed", *ledger.started("correct"))["permissions"] == "refuted"
-    assert ledger.causes == {"policy-missing"}
+    assert ledger.causes == {"identity-policy"}
 
 
 def test_what_is_not_checked_proves_nothing_unless_it_is_waived(ledger):
@@ -174,32 +176,33 @@ def test_a_service_that_the_drill_did_not_start_is_restarted_by_the_users_comman
             wait_until(lambda: not subprocess.run(shlex.split(ledger.check[1]), check=False).returncode, "it serves")
             flags = ["--restart", replacing(ledger.command("correct" if starts else "primary"))]
             flags += ["--start-within", "20s" if starts else "5s", "--probe", f"http://127.0.0.1:{ledger.port}/new"]
-            claims = ledger.drill("passed" if starts else "failed", *flags)
+            claims = ledger.drill("passed" if starts else "failed", *flags, waive="earlier-data,permissions")
         finally:
             service.kill()
     assert claims["starts"] == ("shown" if starts else "refuted")
-    assert ("your word" in " ".join(ledger.printed.split())) == starts
+    assert ("cannot see whether that restarts" in " ".join(ledger.printed.split())) == starts
 
 
 def test_a_failover_command_switches_to_the_standby_and_counts_towards_the_rto(ledger):
     flags = ledger.started("primary")[:4]
     primary = ["sh", "-c", f"echo $$ > pid; exec {shlex.join(ledger.command('primary'))}"]
     failover = shlex.join(["sh", "-c", f"sleep 1; {replacing(ledger.command('standby'))}"])
-    claims = ledger.drill("passed", *ledger.check, "--failover", failover, *flags, "--", *primary, rto="30s")
+    flags = [*ledger.check, "--failover", failover, *flags, "--", *primary]
+    claims = ledger.drill("passed", *flags, rto="30s", waive="starts,permissions")
     assert (claims["serving"], claims["earlier-data"], claims["starts"]) == ("shown", "shown", "not-checked")
     assert ledger.application["rto_ms"] >= 1000 and ledger.causes == set()
 
 
 def test_a_failover_command_that_fails_fails_the_drill(ledger):
-    ledger.drill("failed", "--failover", "sh -c 'echo no standby; exit 2'", *ledger.started("correct"))
-    [failed] = [check for check in ledger.report["checks"] if not check["held"]]
+    ledger.drill("failed", "--failover", "sh -c 'echo no standby; exit 2'", *ledger.started("correct"), rto="20s")
+    [failed] = [check for check in ledger.report["checks"] if check["outcome"] == "failed"]
     assert failed["name"] == "the failover command succeeds" and "no standby" in failed["detail"]
 
 
 @pytest.mark.parametrize("is_vacuous", [True, False])
 def test_a_read_at_the_start_counts_only_with_a_check_that_needs_the_service(ledger, is_vacuous):
     check = ["--check", "true"] if is_vacuous else ledger.check
-    flags = ["--prove", "--waive=permissions", *check, *ledger.started("unsealing")]
+    flags = ["--waive=serving,permissions", *check, *ledger.started("unsealing")]
     claims = ledger.drill("inconclusive" if is_vacuous else "passed", *flags, rto="20s")
     assert claims["earlier-data"] == ("not-checked" if is_vacuous else "shown")
 
@@ -211,7 +214,7 @@ def test_the_global_sts_endpoint_is_noticed_in_the_profile_that_the_setup_writes
     # The sample's SDK would refuse that spelling.
     start = ["sh", "-c", f"sed -i /Legacy/d $AWS_CONFIG_FILE; exec {shlex.join(ledger.command('correct'))}"]
     flags[1] = shlex.join(["sh", "-c", f"{flags[1]} && {edit}"])
-    assert ledger.drill("passed", *flags[:5], *start)["permissions"] == "not-checked"
+    assert ledger.drill("inconclusive", *flags[:5], *start, rto="20s")["permissions"] == "not-checked"
     assert "sts_regional_endpoints" in ledger.printed
 
 

@@ -65,33 +65,38 @@ def causes(report):
 
 def test_the_target_prolongs_the_fault_until_the_rto_and_the_report_names_the_missing_alias(cluster, tmp_path):
     targets = {"app-recovery": True, "app-rto": "3s"}
-    report, printed = drill(cluster, tmp_path, [OUTAGE, HOLD], service(HOME, OTHER), "failed", targets=targets)
+    flags = ["--waive=starts", *service(HOME, OTHER)]
+    report, printed = drill(cluster, tmp_path, [OUTAGE, HOLD], flags, "failed", targets=targets)
     [fault] = report["faults"]
     assert fault["to_ms"] - fault["from_ms"] > 3000 and not drills.held(report, "app recovery")
-    assert causes(report) == {"alias-missing"}
+    assert causes(report) == {"alias"}
     page = " ".join(drills.Page((tmp_path / "store/ours/latest/report.html").read_text()).text)
-    order = ["never recovered", f"alias/notes in {OTHER} got NotFoundException", "Fix:", "Meridian itself"]
+    order = ["never recovered", f"alias/notes in {OTHER} got NotFoundException", "Fix:"]
     for text in (printed, page):
         assert sorted(order, key=text.index) == order
 
 
-def test_without_the_targets_a_drill_keeps_its_timing_and_exit_code_and_warns(cluster, tmp_path):
-    steps = [{"kill": HOME}, {"run": "true"}, HOLD, {"start": HOME}]
-    targets = {"app-rto": "60s", "rto": "60s"}
-    report, printed = drill(cluster, tmp_path, steps, service(HOME, ALIAS="alias/twins"), "passed", targets=targets)
-    assert not any("fault continues" in event["event"] for event in report["timeline"])
+def test_without_the_targets_unreadable_data_fails_a_drill_unless_its_key_is_accepted(cluster, tmp_path):
+    steps = [HOLD, {"kill": HOME}, {"run": "true"}, HOLD, {"start": HOME}]
+    flags = ["--waive=serving,writes,starts,permissions", *service(HOME, ALIAS="alias/twins")]
+    targets = {"app-rto": "60s", "rto": "60s", "app-recovery": False}
+    report, printed = drill(cluster, tmp_path, steps, flags, "failed", targets=targets)
+    assert not any("continues" in event["event"] for event in report["timeline"])
     [data] = report["application"]["data"]
     assert data["unreadable"] > 0 and f"earlier-data refuted {data['unreadable']} of your" in printed
-    assert "(alias/twins:" in printed and "serving not checked During the fault" in printed
-    assert sum(it.startswith((f"{data['unreadable']} of your", "During the fault")) for it in report["warnings"]) == 2
+    assert "(alias/twins:" in printed and "serving waived During the fault" in printed
     for name in ("app RTO", "control RTO"):
         assert report["not_judged_because"][name] == "the runbook changed nothing"
+    drill(cluster, tmp_path, steps, ["--accept-unreadable=alias/twins", *flags], "passed", targets=targets)
 
 
 def test_a_service_that_lives_on_a_cached_key_cannot_restart(cluster, tmp_path):
     steps = [OUTAGE, {"restart-app": {}}]
-    report, _ = drill(cluster, tmp_path, steps, service(HOME, CACHED=1), "failed", targets={"app-rto": "60s"})
-    assert [check["name"] for check in report["checks"] if not check["held"]] == ["the application restarts"]
+    flags = ["--hold=2s", *service(HOME, CACHED=1)]
+    report, _ = drill(cluster, tmp_path, steps, flags, "failed", targets={"app-rto": "60s"})
+    failed = [check["name"] for check in report["checks"] if check["outcome"] == "failed"]
+    assert failed == ["the application restarts", "claim: writes", "claim: starts"]
+    assert "served from a cache" in report["application"]["claims"][0]["evidence"]
     assert causes(report) == {"no-failover"}
 
 
@@ -100,7 +105,8 @@ def test_a_runbook_may_restart_the_service_in_another_region(cluster, tmp_path):
     old, new = (shlex.join(service(it, port=port, ALIAS="alias/twins")[3:]) for it in (HOME, OTHER))
     script = f"kill $(cat pid); while kill -0 $(cat pid); do sleep 0.1; done; {new} &"
     steps = [OUTAGE, {"run": shlex.join(["sh", "-c", script])}, HOLD]
-    flags = ["--app-recovery", "--app-rto", "60s", *service(port=port)[:3], "sh", "-c", f"echo $$ > pid; exec {old}"]
+    flags = ["--app-rto", "60s", "--accept-unreadable=alias/twins", "--waive=starts,permissions"]
+    flags += [*service(port=port)[:3], "sh", "-c", f"echo $$ > pid; exec {old}"]
     report, _ = drill(cluster, tmp_path, steps, flags, "passed")
     assert [it["state"] for it in report["application"]["recovery"]] == ["recovered"] and report["not_judged"] == []
 
@@ -115,7 +121,7 @@ def test_a_service_that_suffers_stops_the_drill_and_what_it_could_not_decrypt_is
 
 def test_a_restart_that_hangs_stops_the_drill_and_the_service_is_started_again(cluster, tmp_path):
     steps = [OUTAGE, {"restart-app": {"within": "2m"}}]
-    report, _ = drill(cluster, tmp_path, steps, service(HOME), "failed", stop={"app-rto": "2s"})
+    report, _ = drill(cluster, tmp_path, steps, ["--waive=serving", *service(HOME)], "failed", stop={"app-rto": "2s"})
     assert "restart-app" in report["stopped"] and "no successful probe for 2 s" in report["stopped"]
     assert "the application has restarted" in [event["event"] for event in report["timeline"]]
 

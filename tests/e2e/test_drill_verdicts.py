@@ -74,7 +74,7 @@ def test_a_target_missed_while_the_machine_stalls_is_inconclusive(cluster, tmp_p
         running.process.send_signal(signal.SIGCONT)
         code, printed = running.end()
     report = json.loads((tmp_path / "store/ours/latest/report.json").read_text())
-    assert (code, report["verdict"], report["outcome"]) == (3, "failed", "inconclusive"), printed
+    assert (code, report["verdict"]) == (3, "inconclusive"), printed
     assert "INCONCLUSIVE" in printed and "too slow to judge" in printed and "FAILED" not in printed
 
 

@@ -54,7 +54,7 @@ def used_cluster(binary, tmp_path, defect):
 
 
 def drill_causes(report):
-    return {finding["precise_cause"] for finding in report["application"]["findings"]}
+    return {finding["cause"] for finding in report["application"]["findings"]}
 
 
 @each_defect
@@ -84,18 +84,18 @@ def test_the_forecast_the_twin_and_a_drill_name_the_cause(used_cluster, tmp_path
         report = json.loads((tmp_path / "store/ours/latest/report.json").read_text())
         drills.require_outcome(report, "failed")
         assert drill_causes(report) == {cause}, done.stdout
-        assert f"({cause})" in done.stdout and "ReplicateKey" not in done.stdout
+        assert f"Cause: {cause}:" in done.stdout and "ReplicateKey" not in done.stdout
 
     until_judged(case)
 
 
 @each_defect
 def test_meridian_test_names_the_cause_and_released_waivers_cover_it(binary, tmp_path, defect):
-    flags = ["--setup", shlex.join(setup_command(defect)), "--must-survive", "region-loss", "--only", "region-down"]
+    flags = ["--setup", shlex.join(setup_command(defect)), "--only", "region-down"]
     done = run(tmp_path, "test", *flags, "--json", "--", *ONCE)
     assert done.returncode == 1, done.stdout + done.stderr
     findings = json.loads(done.stdout)["findings"]
-    assert {finding["precise_cause"] for finding in findings} == {CAUSES[defect]}
+    assert {finding["cause"] for finding in findings} == {CAUSES[defect]}
     assert not any("ReplicateKey" in finding["fix"] for finding in findings)
     waived = run(tmp_path, "test", *flags, "--waive", RELEASED_NAMES[defect], "--", *ONCE)
     assert waived.returncode == 0 and CAUSES[defect] in waived.stdout, waived.stdout + waived.stderr
@@ -105,7 +105,7 @@ def test_meridian_test_names_the_cause_and_released_waivers_cover_it(binary, tmp
 @pytest.mark.parametrize("defect", [*CAUSES, "none"])
 def test_aws_outage_names_the_cause(binary, tmp_path, defect):
     def case():
-        flags = ["--json", "--setup", shlex.join(setup_command(defect))]
+        flags = ["--json", "--waive", "earlier-data", "--setup", shlex.join(setup_command(defect))]
         report = json.loads(run(tmp_path, "drill", "run", "aws-outage", *flags, "--", *FOREVER).stdout)
         drills.require_outcome(report, "failed" if defect in CAUSES else "passed")
         assert drill_causes(report) == ({CAUSES[defect]} if defect in CAUSES else set())

@@ -9,14 +9,11 @@ import subprocess
 import pytest
 import yaml
 
-from harness import conda, drills, programs, settings
+from harness import conda, drills, programs, services, settings
 from harness.daemons import free_ports
 from harness.judging import until_judged
 
 EXAMPLE = settings.ROOT / "examples" / "failover"
-# Programs that were written against 0.3.0 have this command.
-RELEASED = 'drill run aws-outage --setup "python {0}.py setup" --probe http://127.0.0.1:8080/orders'
-RELEASED += " -- python {0}.py 8080"
 # It runs the service of compose.yaml as a process, with only the variables that the file gives it.
 DOCKER = """#!/bin/sh
 [ -f pid ] && kill "$(cat pid)" && while grep -qs 'State:.[^Z]' "/proc/$(cat pid)/status"; do sleep 0.05; done
@@ -36,12 +33,21 @@ def copy_of_example(directory):
     return directory
 
 
+def environment(directory):
+    """Has `moto_server` on its PATH."""
+    env = programs.environment(directory)
+    script = directory / "tmp" / "moto_server"
+    script.write_text(f'#!/bin/sh\nexec {services.emulator_command("moto", directory / "tmp")} "$@"\n')
+    script.chmod(0o755)
+    return env | {"PATH": f"{script.parent}:{env['PATH']}"}
+
+
 def drill(directory, command, outcome):
     arguments = shlex.split(command.replace("\\\n", "").replace("8080", str(free_ports(1)[0])))
     done = subprocess.run(
         [settings.BINARY, *arguments],
         cwd=copy_of_example(directory),
-        env=programs.environment(directory),
+        env=environment(directory),
         capture_output=True,
         text=True,
         timeout=600,
@@ -68,18 +74,11 @@ def test_both_services_fail_over_but_only_the_corrected_one_can_read_its_data(bi
         claims = {it["claim"]: it["state"] for it in application["claims"]}
         assert claims["earlier-data"] == "refuted" if is_weak else set(claims.values()) == {"shown"}
         assert {it["cause"] for it in application["findings"]} == ({"single-region-key"} if is_weak else set())
+        assert application["services"] == ["kms", "ssm", "sts"]
         assert any(check["ciphertexts"] for check in application["data"])
         assert any(check["unreadable"] for check in application["data"]) == is_weak
 
     until_judged(case)
-
-
-@pytest.mark.full
-@pytest.mark.parametrize("flags", ["", " --quick"])
-@pytest.mark.parametrize(("service", "outcome"), [("weak", "failed"), ("corrected", "passed")])
-def test_the_released_commands_keep_their_exit_codes(binary, tmp_path_factory, service, outcome, flags):
-    command = RELEASED.format(service).replace(" -- ", f"{flags} -- ")
-    until_judged(lambda: drill(tmp_path_factory.mktemp(service), command, outcome))
 
 
 @pytest.mark.full
@@ -93,7 +92,7 @@ def test_the_compose_commands_prove_a_service_that_the_drill_did_not_start(binar
     words = [f"{name}={value}" for name, value in app["environment"].items()] + app["command"]
     (tmp_path / "docker").write_text(DOCKER % shlex.join(words).replace("=ENDPOINT", '="$AWS_ENDPOINT_URL_KMS"'))
     (tmp_path / "docker").chmod(0o755)
-    env = programs.environment(copy_of_example(tmp_path))
+    env = environment(copy_of_example(tmp_path))
     env["PATH"] = f"{tmp_path}:{settings.BINARY.parent}:{env['PATH']}"
     isolated = ["unshare", "--net", "--pid", "--kill-child", "--mount-proc", "sh", "-ec"]
     script = f"ip link set lo up\n{readme_block('docker compose')}"

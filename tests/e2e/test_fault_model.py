@@ -152,7 +152,7 @@ def test_a_drill_has_every_option_and_is_inconclusive_if_a_fault_hits_nothing(cl
         steps += [{sample["fault"]: value}, {"heal-step": len(steps) + 1}]
     report = drill(tmp_path / "store", write_drill(tmp_path, *steps), *on(cluster), expect=3)
     assert_samples([window["fault"] for window in report["faults"]])
-    assert report["outcome"] == "inconclusive", report["checks"]
+    assert report["verdict"] == "inconclusive", report["checks"]
     assert all("hit nothing" in check["detail"] for check in report["checks"] if not check["held"])
 
 

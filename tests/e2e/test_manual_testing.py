@@ -143,8 +143,11 @@ def test_a_drill_stops_and_starts_a_deployments_nodes(shell):
 def test_drills_probe_a_started_and_a_running_service(shell):
     shell.write_script("make-keys", programs.notes("setup"))
     shell.write_script("service", f"exec {shlex.join(programs.python('service.py', 8080, US, EU))}")
-    shell.paste_through("--setup")
-    assert report(shell, "aws-outage")["application"]["probes"] > 0
+    shell.write_script("read-an-old-order", "curl -fsS http://127.0.0.1:8080/orders")
+    # This service is root, and has no old data to read.
+    shell.paste_through("--setup", code=3)
+    claims = report(shell, "aws-outage")["application"]["claims"]
+    assert [it["claim"] for it in claims if it["state"] != "shown"] == ["earlier-data", "permissions"]
     local_cluster(shell, US, EU, AP)
     shell.run("rm -r store && ./make-keys")
     shell.start("./service")

@@ -310,6 +310,7 @@ def test_a_drill_reads_the_replica_after_the_loss(cloud: Cloud, tmp_path: pathli
         bucket = unique()
         flags = ["--quick", "--nodes", "1", "--json", "--store", tmp_path / "store", "--services", cloud.emulator.url]
         flags += ["--setup", documents("setup", bucket), "--probe-command", documents("read", bucket), "--rate", "5"]
+        flags += ["--waive=serving,earlier-data,starts,permissions"]
         result = meridian(
             "drill", "region-loss", *flags, env=programs.environment(tmp_path), check=False, timeout_s=280
         )
@@ -342,8 +343,8 @@ def test_a_drill_step_fails_only_the_service_that_it_names(cloud: Cloud, tmp_pat
         env = programs.environment(tmp_path)
         result = meridian("drill", "run", tmp_path / "drill.toml", *flags, env=env, check=False, timeout_s=280)
         report = json.loads(result.stdout)
-        assert result.returncode == {"failed": 1, "inconclusive": 3}[report["outcome"]], result.stderr
-        [check] = [it for it in report["checks"] if not it["held"]]
+        assert result.returncode == {"failed": 1, "inconclusive": 3}[report["verdict"]], result.stderr
+        [check] = [it for it in report["checks"] if not it["held"] and not it["name"].startswith("claim:")]
         assert says in check["name"], check
         require_outcome(report, outcome)
 

@@ -109,7 +109,7 @@ def seeded(flags: tuple) -> tuple:
 def exit_code(result, expect: int) -> int:
     """Returns `expect`, or 3 if a stall has kept the drill from judging the failure that is expected."""
     is_stalled = expect == 1 and "too slow to judge" in result.stdout
-    return 3 if is_stalled and json.loads(result.stdout)["outcome"] == "inconclusive" else expect
+    return 3 if is_stalled and json.loads(result.stdout)["verdict"] == "inconclusive" else expect
 
 
 def drill(store: pathlib.Path, name, *flags, expect: int = 0, timeout_s: float = 600) -> dict:
@@ -121,7 +121,7 @@ def drill(store: pathlib.Path, name, *flags, expect: int = 0, timeout_s: float =
     latest = store / report["drill"] / "latest"
     assert json.loads((latest / "report.json").read_text()) == report
     assert report["passed"] == (expect == 0) == all(check["held"] for check in report["checks"])
-    assert report["verdict"] == ("passed" if expect == 0 else "failed")
+    assert report["verdict"] == {0: "passed", 1: "failed", 3: "inconclusive"}[result.returncode]
     check_page(latest / "report.html", report)
     check_junit(latest / "junit.xml", report)
     return report
@@ -174,7 +174,7 @@ def held(report: dict, words: str) -> bool:
 
 def require_outcome(report: dict, expected: str) -> None:
     """For a case of `until_judged`: only a check that the drill itself blames on a stall excuses another outcome."""
-    outcome = report["outcome"]
+    outcome = report["verdict"]
     stalled = [check["detail"] for check in report["checks"] if "too slow to judge" in check["detail"]]
     excuse = stalled if outcome == "inconclusive" and report["stalls"] else None
     require(outcome == expected, f"the outcome is {expected}, not {outcome}", excuse=excuse)

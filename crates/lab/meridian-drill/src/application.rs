@@ -7,6 +7,7 @@
 //!   nodes ────► data_check ──────┘
 //! ```
 
+mod cause;
 pub(crate) mod claims;
 mod collector;
 mod commands;
@@ -16,6 +17,7 @@ mod data_check;
 mod diagnosis;
 mod earlier;
 mod evidence;
+mod hold;
 mod identity;
 mod judge;
 mod probe;
@@ -36,9 +38,9 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
+pub use cause::Finding;
 pub use claims::{Claim, ClaimResult};
 pub use collector::EvidenceCollector;
-pub use diagnosis::Finding;
 pub use evidence::{APP_ID_VARIABLE, GatewayEvidence, SharedEvidence};
 pub use judge::{Judgement, RecordedRun, judge};
 pub use probing::{ApplicationHealth, ProbeLog};
@@ -54,14 +56,19 @@ use crate::{
     recovery::LONG_MS,
     timeline::FaultWindow,
 };
+use hold::{HeldOutage, Renewal};
 use identity::ProfileRoles;
 use probe::Probe;
 use probing::keep_probing;
-use process::run;
-use report::{CommandRun, RestartAttempt};
+use process::{Launcher, run};
+use report::{CommandRun, RegionReturn, RestartAttempt};
 use requests::{RequestSource, UserRequest};
 
 const START_TIMEOUT: Time = Time::from_ms(60_000);
+/// How long an outage may last to outlast the application's caches and sessions.
+pub(crate) const HOLD: Time = Time::from_ms(90_000);
+/// Without an RTO, an application that fails for this long has not only met the end of its cache.
+const HOLD_RTO_MS: u64 = 5_000;
 /// How long the application may take to recover after the cluster has.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -81,6 +88,7 @@ pub struct Application {
     restarts: Vec<RestartAttempt>,
     checks: Vec<CommandRun>,
     failover: Option<CommandRun>,
+    returned: Option<RegionReturn>,
     /// Whether its restart or failover command has run, which may have replaced its process.
     may_be_replaced: bool,
     /// Whether such a command has left processes running.
@@ -91,9 +99,9 @@ pub struct Application {
     prober: Option<AbortOnDropHandle<()>>,
     process: Mutex<Option<Process>>,
     /// The commands whose processes still run, such as a service that they have restarted.
-    adopted: Vec<(Process, Arc<Workspace>)>,
+    adopted: Vec<(Process, Arc<Launcher>)>,
     /// Last, so that it is dropped after the processes.
-    workspace: Arc<Workspace>,
+    launcher: Arc<Launcher>,
 }
 
 impl Application {
@@ -102,9 +110,10 @@ impl Application {
         plan: &ApplicationPlan,
         ground: &Ground,
         observer: &Arc<Observer>,
-        evidence: Option<SharedEvidence>,
+        collector: Option<&EvidenceCollector>,
         needs_setup: bool,
     ) -> Result<Self, Error> {
+        let evidence = collector.map(|it| it.evidence.clone());
         let setup_ends = |at_ms| {
             evidence
                 .iter()
@@ -119,17 +128,23 @@ impl Application {
         if let Some(region) = environment.get("AWS_REGION") {
             observer.event(format!("the default Region of your commands is {region}"));
         }
-        let workspace = Workspace::create(&mut environment)
-            .map_err(|error| SetupError::Application(explain(&error)))?;
+        let launcher =
+            Launcher::create(&mut environment, ground.files()).map_err(SetupError::Application)?;
         let limit = plan.start_within.unwrap_or(START_TIMEOUT);
         if let Some(command) = plan.setup.as_ref().filter(|_| needs_setup) {
             observer.event("running the application's setup");
-            let ran = run(command, &environment, &workspace, limit).await;
+            let ran = run(command, &environment, &launcher, limit).await;
             ran.map_err(|why| SetupError::Application(format!("the setup {why}")))?;
         }
         let roles = ProfileRoles::assume(plan, ground, &mut environment)
             .await
             .map_err(SetupError::Application)?;
+        // An SDK renews a profile's session in its default Region, which says nothing about the
+        // user's own settings.
+        if let Some(collector) = collector {
+            let shortened = collector.shorten_sessions(roles.source_key()).await;
+            shortened.map_err(SetupError::Application)?;
+        }
         if let Some(evidence) = &evidence {
             evidence.lock().has_global_sts = identity::selects_global_sts(plan, &environment);
         }
@@ -155,6 +170,7 @@ impl Application {
             restarts: Vec::new(),
             checks: Vec::new(),
             failover: None,
+            returned: None,
             may_be_replaced: false,
             has_own_processes: false,
             roles,
@@ -162,7 +178,7 @@ impl Application {
             prober: None,
             process: Mutex::default(),
             adopted: Vec::new(),
-            workspace: Arc::new(workspace),
+            launcher: Arc::new(launcher),
         };
         let mut probe = application.new_probe(ground).await?;
         if let Err(why) = application.launch(&mut probe, limit).await {
@@ -203,7 +219,7 @@ impl Application {
 
     /// Keeps what a `run` step has left running, until the end of the drill.
     pub fn adopt(&mut self, process: Process, workspace: Workspace) {
-        self.adopted.push((process, Arc::new(workspace)));
+        self.adopted.push((process, Arc::new(workspace.into())));
     }
 
     /// Waits until its process ends, and returns how. A command that kills the process sees it as
@@ -232,6 +248,28 @@ impl Application {
         !self.has_failed_restart()
             && (recovery::needs_more_time(&samples, faults, &stalls, rto_ms, now_ms)
                 || self.evidence.as_ref().is_some_and(has_open_request))
+    }
+
+    /// Returns `true` if the present outage must last longer to outlast its caches and its session.
+    pub fn needs_longer_outage(&self, faults: &[FaultWindow], rto: Option<Time>) -> bool {
+        let Some(evidence) = self.evidence.as_ref().map(SharedEvidence::lock) else {
+            return false;
+        };
+        let now_ms = self.observer.now_ms();
+        let rto_ms = rto.map(Time::as_ms);
+        let held = HeldOutage::new(&evidence, faults, &self.restarts, &self.checks, now_ms);
+        let limit_ms = self.plan.hold.unwrap_or(HOLD).as_ms();
+        let is_wanted = |claim| !self.plan.waive.contains(&claim);
+        let has_failed = || {
+            let all = recovery::recoveries(&self.log.borrow().samples(), faults, now_ms);
+            all.iter()
+                .any(|it| it.took_ms > rto_ms.unwrap_or(HOLD_RTO_MS))
+        };
+        held.lasts_until(now_ms)
+            && held.longest_ms() < limit_ms
+            && (is_wanted(Claim::Serving) && !held.has_reached_survivor()
+                || is_wanted(Claim::Permissions) && matches!(held.renewal(rto_ms), Renewal::Open))
+            && !has_failed()
     }
 
     /// Waits, for a limited time, until another probe succeeds. `had_runbook` is set if a command
@@ -314,6 +352,7 @@ impl Application {
         report.restarts = std::mem::take(&mut self.restarts);
         report.checks = std::mem::take(&mut self.checks);
         report.failover = self.failover.take();
+        report.returned = self.returned.take();
         report.role_problem = self.roles.problem.take();
         report.has_no_probe = !self.plan.has_probe();
         if !ground.is_temporary()
@@ -338,7 +377,7 @@ impl Application {
             &self.plan,
             ground,
             &self.environment,
-            &self.workspace,
+            &self.launcher,
             self.evidence.clone(),
         )
         .await
@@ -372,7 +411,7 @@ impl Application {
                 .push(self.environment.redact(process.finish().await));
         }
         self.note_stop(self.observer.now_ms());
-        while with_adopted && let Some((process, _workspace)) = self.adopted.pop() {
+        while with_adopted && let Some((process, _launcher)) = self.adopted.pop() {
             self.earlier_output
                 .push(self.environment.redact(process.finish().await));
         }

@@ -74,7 +74,7 @@ pub const EXAMPLES: &str = "Examples:
 a Meridian deployment without causing one.";
 const AWS_OUTAGE_EXAMPLES: &str = "Examples:
   meridian drill aws-outage --setup ./make-keys --probe http://127.0.0.1:8080/orders -- ./service
-  meridian drill aws-outage --prove --setup ./make-keys --check ./read-old-data \\
+  meridian drill aws-outage --setup ./make-keys --check ./read-old-data \\
       --probe http://127.0.0.1:8080/orders --report-dir reports -- ./service
   meridian drill aws-outage --regions us-west-2,us-east-2 --setup ./make-keys -- ./worker
 

@@ -56,8 +56,8 @@ pub struct Context<'a> {
     pub evidence: Result<GatewayEvidence, String>,
     /// What must be reached.
     pub targets: Targets,
-    /// Whether faults last until the application's recovery can be judged.
-    pub may_prolong: bool,
+    /// Whether no fault may last longer than the definition says.
+    pub has_fixed_timing: bool,
     /// Whether outages are as on AWS.
     pub aws_rules: bool,
     /// Whether those rules have refused a command's promotion.
@@ -211,11 +211,16 @@ impl<'a> Context<'a> {
             Err(why) if definition.aws_rules => return Err(SetupError::Application(why).into()),
             Err(why) => (None, why),
         };
-        let evidence = collector.as_ref().map(|it| it.evidence.clone());
         let application = match plan.exists() {
             true => Some(
-                Application::start(plan, environment, observer, evidence, is_first_on_cluster)
-                    .await?,
+                Application::start(
+                    plan,
+                    environment,
+                    observer,
+                    collector.as_ref(),
+                    is_first_on_cluster,
+                )
+                .await?,
             ),
             false => None,
         };
@@ -239,8 +244,7 @@ impl<'a> Context<'a> {
             collector,
             evidence: Err(unrecorded),
             targets: definition.targets.clone(),
-            may_prolong: definition.targets.app_recovery == Some(true)
-                && !definition.has_fixed_timing,
+            has_fixed_timing: definition.has_fixed_timing,
             aws_rules: definition.aws_rules,
             has_tried_promotion: false,
             has_runbook_effect: false,

@@ -263,8 +263,7 @@ impl Context<'_> {
         let checks = self.findings.checks.into_list();
         let verdict = match self.interrupted {
             true => RunStatus::Interrupted,
-            false if checks.iter().all(|check| check.held) => RunStatus::Passed,
-            false => RunStatus::Failed,
+            false => Verdict::overall(checks.iter().map(|check| check.outcome)).into(),
         };
         let unjudged = self.findings.measures.iter().filter(|it| it.is_unjudged());
         let mut not_judged = Vec::from_iter(unjudged.map(|it| it.full_name()));
@@ -285,12 +284,17 @@ impl Context<'_> {
         let timeline = with_ends(self.observer.events(), &disturbances);
         let requests = self.observer.requests();
         let mut warnings = self.findings.warnings;
-        warnings.extend(crate::targets::rto_warnings(
-            &self.findings.measures,
-            &disturbances,
-            &requests,
-            definition.load.rate,
-        ));
+        // These are about Meridian's own clients.
+        if self.findings.application.is_none() {
+            let measures = &self.findings.measures;
+            let rate = definition.load.rate;
+            warnings.extend(crate::targets::rto_warnings(
+                measures,
+                &disturbances,
+                &requests,
+                rate,
+            ));
+        }
         Report {
             version: VERSION,
             drill: definition.name.clone(),
@@ -326,7 +330,6 @@ impl Context<'_> {
             counts: self.observer.counts(),
             checkpoints: self.findings.checkpoints,
             verdict,
-            outcome: Verdict::overall(checks.iter().map(|check| check.outcome)),
             stalls: self.observer.stalls(),
             passed: verdict == RunStatus::Passed,
             checks,

@@ -2,7 +2,9 @@
 //! operator has described.
 
 use kms_admin::{access::Access, operator::Operator};
+use kms_os::table::escape_text;
 use kms_types::Region;
+use meridian_apptest::FileView;
 use meridian_local::{
     control,
     credentials::root_credential,
@@ -13,24 +15,96 @@ use meridian_local::{
     protocol::{Action, Request},
     seen_calls::ClientTally,
 };
-use std::{net::SocketAddr, sync::Arc};
+use std::{
+    net::SocketAddr,
+    ops::Deref,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use crate::{
     callers::Callers,
     error::{Error, SetupError, StepError},
     observer::Observer,
     plan::Plan,
+    wording::counted,
 };
 
 /// Regions to work on.
 pub enum Ground {
     /// On this machine.
-    Local(Box<Environment>),
+    Local(Box<LocalGround>),
     /// A deployment, with the plan that its operator has confirmed.
     Site(Arc<Plan>),
 }
 
+/// A local cluster, and the files that go with its keys.
+pub struct LocalGround {
+    /// The cluster.
+    pub environment: Environment,
+    /// Absent without an application, and on a cluster that outlives the drill.
+    pub files: Option<Arc<FileView>>,
+    /// Gets the private files if the cluster is kept.
+    pub outputs: PathBuf,
+    /// Where the drill itself writes, besides its store.
+    pub report_dir: Option<PathBuf>,
+}
+
+impl Deref for LocalGround {
+    type Target = Environment;
+
+    fn deref(&self) -> &Environment {
+        &self.environment
+    }
+}
+
+impl LocalGround {
+    /// Real files that have changed may be encrypted under the cluster's keys, so those are kept.
+    async fn close(self, keep: bool) -> Result<(), Error> {
+        let Some(files) = &self.files else {
+            return Ok(self.environment.close(keep).await?);
+        };
+        let own = self.dir.root();
+        let changed = files.changed_files().ok().flatten().map(|mut all| {
+            let reports = self.report_dir.iter().flat_map(|it| it.canonicalize());
+            let ours = Vec::from_iter(reports.chain([own.to_owned()]));
+            all.retain(|path| !ours.iter().any(|it| Path::new(path).starts_with(it)));
+            all
+        });
+        let reason = match changed.as_deref() {
+            // No list of paths covers all that a program can reach.
+            _ if files.is_in_place() => Some("Your commands ran in place".to_owned()),
+            Some([]) => None,
+            Some([only]) => Some(format!("`{only}` has changed")),
+            Some([first, rest @ ..]) => Some(format!(
+                "`{first}` and {} have changed",
+                counted(rest.len(), "other file")
+            )),
+            None => Some("Your files may have changed".to_owned()),
+        };
+        if let Some(reason) = &reason {
+            let dir = shell_words::quote(&own.to_string_lossy()).into_owned();
+            let line = format!(
+                "{reason}, so the keys are kept. To use them: meridian local up --data-dir {dir}"
+            );
+            kms_os::say_err!("{}", escape_text(&line));
+        }
+        if keep && let Err(error) = files.export(&self.outputs) {
+            kms_os::say_err!("warning: the files that your commands wrote were not kept: {error}");
+        }
+        Ok(self.environment.close(keep || reason.is_some()).await?)
+    }
+}
+
 impl Ground {
+    /// Returns the view of the files that the application's commands share.
+    pub fn files(&self) -> Option<Arc<FileView>> {
+        match self {
+            Self::Local(local) => local.files.clone(),
+            Self::Site(_) => None,
+        }
+    }
+
     /// What it consists of now.
     pub fn cluster(&self) -> Arc<Cluster> {
         match self {
@@ -124,6 +198,10 @@ impl Ground {
                     first.name.as_str(),
                     key,
                 );
+                // Some clients, such as MongoDB's, reach KMS only over TLS.
+                for name in ["AWS_CA_BUNDLE", "NODE_EXTRA_CA_CERTS"] {
+                    variables.set(name, &environment.dir.api_ca().to_string_lossy());
+                }
                 if cluster.serving.services.is_some() {
                     variables
                         .add_services(&meridian_local::ENDPOINT_VARIABLES, &cluster.endpoint());
@@ -172,7 +250,7 @@ impl Ground {
     /// Ends what ends with the drill; its data stays if somebody may want to look.
     pub async fn close(self, keep: bool) -> Result<(), Error> {
         match self {
-            Self::Local(environment) => Ok(environment.close(keep).await?),
+            Self::Local(environment) => environment.close(keep).await,
             Self::Site(_) => Ok(()),
         }
     }

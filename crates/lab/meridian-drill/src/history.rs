@@ -19,7 +19,8 @@ pub struct Past {
     pub started_ms: u64,
     /// Its result.
     pub verdict: RunStatus,
-    /// Tells an inconclusive run from a failed one.
+    /// Tells an inconclusive run from a failed one in a report of version 2.
+    #[serde(skip_serializing)]
     pub outcome: Option<meridian_report::Verdict>,
     /// What ran it.
     pub program: PastProgram,
@@ -101,6 +102,9 @@ impl Past {
 pub fn runs(folder: &Path) -> Result<(Vec<Past>, bool), Error> {
     let mut all = Vec::new();
     let is_partial = collect(folder, 2, &mut all)?;
+    for run in all.iter_mut().filter(|it| it.verdict == RunStatus::Failed) {
+        run.verdict = run.outcome.map_or(run.verdict, RunStatus::from);
+    }
     all.sort_by_key(|run| run.started_ms);
     Ok((all, is_partial))
 }
@@ -145,7 +149,7 @@ pub fn table(drill: &str, runs: &[Past]) -> String {
     );
     for run in runs {
         let started = run.started.get(..16).unwrap_or(&run.started);
-        let mut cells = vec![started.to_owned(), run.verdict.word(run.outcome).to_owned()];
+        let mut cells = vec![started.to_owned(), run.verdict.word().to_owned()];
         for (value, placeholder) in run.values().into_iter().zip(run.placeholders()) {
             cells.push(value.map_or_else(|| placeholder.to_owned(), |value| value.to_string()));
         }

@@ -22,6 +22,7 @@ use crate::{
     history::{self, Past},
     report::{Report, StepOutcome},
     verdict::RunStatus,
+    wording::time,
 };
 
 const STYLE: &str = include_str!("html/style.css");
@@ -73,7 +74,7 @@ fn application(report: &Report) -> Markup {
         section {
             h2 { "Your application" }
             @for finding in &application.findings {
-                p { b { "Cause: " } code { (finding.title()) } " " (finding.detail) }
+                p { b { "Cause: " } code { (finding.cause) } " " (finding.detail) }
                 p { b { "Fix: " } (finding.fix) }
             }
             @if !application.identities.is_empty() {
@@ -87,15 +88,6 @@ fn application(report: &Report) -> Markup {
                 details { summary { "The end of its output" } pre.wide { (output) } }
             }
         }
-    }
-}
-
-/// Milliseconds as a person reads them.
-pub(super) fn time(ms: u64) -> String {
-    if ms < 1_000 {
-        format!("{ms} ms")
-    } else {
-        format!("{:.1} s", ms as f64 / 1_000.0)
     }
 }
 
@@ -123,7 +115,7 @@ fn own_totals(report: &Report) -> Markup {
 }
 
 fn header(report: &Report) -> Markup {
-    let class = class_of(report.outcome);
+    let class = class_of(report.outcome());
     let warnings = report
         .warnings
         .iter()
@@ -229,7 +221,7 @@ fn trend(runs: &[Past]) -> Markup {
         @for (run, row) in newest.iter().zip(history::shares(newest)).rev() {
             tr {
                 td { (run.started) }
-                td { (run.verdict.word(run.outcome)) }
+                td { (run.verdict.word()) }
                 @for (cell, placeholder) in row.into_iter().zip(run.placeholders()) {
                     @if let Some((value, share)) = cell {
                         td { (value) i style=(format!("width:{:.0}%", share * 100.0)) {} }

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The version of the JSON report.
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;
 
 /// The report of one run.
 #[derive(Debug, Clone, Serialize)]
@@ -78,8 +78,6 @@ pub struct Report {
     pub warnings: Vec<String>,
     /// The result in one word.
     pub verdict: RunStatus,
-    /// The worst outcome of any check. Unlike `verdict`, it can be inconclusive.
-    pub outcome: Verdict,
     /// The targets that were not judged.
     pub not_judged: Vec<String>,
     /// The reason for each of them.
@@ -174,7 +172,12 @@ pub enum StepOutcome {
 impl Report {
     /// The result in one word.
     pub fn word(&self) -> &'static str {
-        self.verdict.word(Some(self.outcome))
+        self.verdict.word()
+    }
+
+    /// The worst outcome of any check.
+    pub fn outcome(&self) -> Verdict {
+        Verdict::overall(self.checks.iter().map(|check| check.outcome))
     }
 
     /// Returns `true` if the headline already says this about the application.
@@ -219,12 +222,13 @@ impl Report {
         let reason = failure.explain();
         let stalls = observer.stalls();
         let overrun = failure.is_timeout().then(|| observer.overrun_since(0));
-        let (verdict, check) = match failure.is_interrupt() {
-            true => (RunStatus::Interrupted, Check::inconclusive(name, &reason)),
-            false => (
-                RunStatus::Failed,
-                Check::new(name, false, &reason).unless_stalled(overrun, &stalls),
-            ),
+        let check = match failure.is_interrupt() {
+            true => Check::inconclusive(name, &reason),
+            false => Check::new(name, false, &reason).unless_stalled(overrun, &stalls),
+        };
+        let verdict = match failure.is_interrupt() {
+            true => RunStatus::Interrupted,
+            false => check.outcome.into(),
         };
         Self {
             version: VERSION,
@@ -246,7 +250,6 @@ impl Report {
             rpo: Rpo::default(),
             counts: observer.counts(),
             checkpoints: Vec::new(),
-            outcome: check.outcome,
             checks: vec![check],
             warnings: Vec::new(),
             not_judged: Vec::new(),

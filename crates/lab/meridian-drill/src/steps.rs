@@ -51,6 +51,9 @@ impl Context<'_> {
         ) {
             self.follow_primaries(Duration::MAX).await?;
         }
+        if !matches!(step, Step::Hold(_)) {
+            self.settle_services().await?;
+        }
         match step {
             Step::Hold(time) => {
                 self.hold(time.duration().mul_f64(self.pace)).await;

@@ -1,4 +1,4 @@
-//! The field `verdict` of a report, whose values are older than [`Verdict::Inconclusive`].
+//! The field `verdict` of a report.
 
 use meridian_report::Verdict;
 use serde::{Deserialize, Serialize};
@@ -9,10 +9,22 @@ use serde::{Deserialize, Serialize};
 pub enum RunStatus {
     /// Every check held.
     Passed,
-    /// A check failed, or was inconclusive.
+    /// A check failed.
     Failed,
+    /// None failed, but one could not be made.
+    Inconclusive,
     /// A signal ended it before everything was checked.
     Interrupted,
+}
+
+impl From<Verdict> for RunStatus {
+    fn from(verdict: Verdict) -> Self {
+        match verdict {
+            Verdict::Passed => Self::Passed,
+            Verdict::Failed => Self::Failed,
+            Verdict::Inconclusive => Self::Inconclusive,
+        }
+    }
 }
 
 impl RunStatus {
@@ -20,15 +32,16 @@ impl RunStatus {
     pub fn missing_value(self) -> &'static str {
         match self {
             Self::Interrupted => "unknown",
-            Self::Passed | Self::Failed => "never",
+            Self::Passed | Self::Failed | Self::Inconclusive => "never",
         }
     }
 
-    /// Returns the word that reports show. Reports of earlier versions have no `outcome`.
-    pub fn word(self, outcome: Option<Verdict>) -> &'static str {
+    /// Returns the word that reports show.
+    pub fn word(self) -> &'static str {
         match self {
             Self::Passed => Verdict::Passed.word(),
-            Self::Failed => outcome.unwrap_or(Verdict::Failed).word(),
+            Self::Failed => Verdict::Failed.word(),
+            Self::Inconclusive => Verdict::Inconclusive.word(),
             Self::Interrupted => "INTERRUPTED",
         }
     }

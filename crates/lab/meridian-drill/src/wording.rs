@@ -9,3 +9,12 @@ pub(crate) fn counted(count: impl Display, noun: &str) -> String {
         count => format!("{count} {noun}s"),
     }
 }
+
+/// Milliseconds as a person reads them.
+pub(crate) fn time(ms: u64) -> String {
+    if ms < 1_000 {
+        format!("{ms} ms")
+    } else {
+        format!("{:.1} s", ms as f64 / 1_000.0)
+    }
+}

@@ -66,7 +66,8 @@ pub(crate) struct Report {
     pub(crate) started: String,
     pub(crate) command: String,
     pub(crate) passed: bool,
-    /// Empty in the reports of earlier versions.
+    pub(crate) verdict: String,
+    /// Only a report of version 2 has it, and is then inconclusive with the verdict `failed`.
     pub(crate) outcome: String,
     pub(crate) end_ms: u64,
     pub(crate) checks: Vec<Check>,

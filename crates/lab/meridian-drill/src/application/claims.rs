@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Begins the line of the summary that stands for the table.
 pub(crate) const SUMMARY: &str = "Of the claims about your application, ";
 
-/// One thing that an application must do during a fault.
+/// One thing that an application must do in an outage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Claim {
@@ -21,6 +21,8 @@ pub enum Claim {
     Starts,
     /// It does so with its own permissions.
     Permissions,
+    /// When the Region is back, it serves, and reads what it wrote meanwhile.
+    Return,
 }
 
 /// What the drill has found of a claim.
@@ -33,6 +35,8 @@ pub enum ClaimState {
     Refuted,
     /// The drill has seen neither.
     NotChecked,
+    /// The application does nothing that it is about.
+    NotApplicable,
 }
 
 /// One row of the verdict.
@@ -57,6 +61,7 @@ impl Claim {
             Self::EarlierData => "earlier-data",
             Self::Starts => "starts",
             Self::Permissions => "permissions",
+            Self::Return => "return",
         }
     }
 }
@@ -69,13 +74,14 @@ impl ClaimResult {
             ClaimState::Refuted => "refuted",
             ClaimState::NotChecked if self.waived => "waived",
             ClaimState::NotChecked => "not checked",
+            ClaimState::NotApplicable => "not applicable",
         }
     }
 
-    /// Returns the verdict that it stands for under `--prove`, unless it is waived.
+    /// Returns the verdict that it stands for, unless it is waived.
     pub fn verdict(&self) -> Verdict {
         match self.state {
-            ClaimState::Shown => Verdict::Passed,
+            ClaimState::Shown | ClaimState::NotApplicable => Verdict::Passed,
             ClaimState::Refuted => Verdict::Failed,
             ClaimState::NotChecked => Verdict::Inconclusive,
         }
@@ -90,13 +96,19 @@ impl ClaimResult {
 
 /// Returns a phrase such as "refuted: writes; not checked: starts, permissions".
 pub(crate) fn in_words(claims: &[ClaimResult]) -> String {
-    let groups = ["refuted", "not checked", "waived"]
-        .into_iter()
-        .filter_map(|word| {
-            let names = claims.iter().filter(|it| it.word() == word);
-            let names = Vec::from_iter(names.map(|it| it.claim.name()));
-            (!names.is_empty()).then(|| format!("{word}: {}", names.join(", ")))
-        });
+    use ClaimState::{NotApplicable, NotChecked, Refuted};
+    let kinds = [
+        (Refuted, false),
+        (NotChecked, false),
+        (NotChecked, true),
+        (NotApplicable, false),
+    ];
+    let groups = kinds.into_iter().filter_map(|kind| {
+        let same = claims.iter().filter(|it| (it.state, it.waived) == kind);
+        let word = same.clone().next()?.word();
+        let names = Vec::from_iter(same.map(|it| it.claim.name()));
+        Some(format!("{word}: {}", names.join(", ")))
+    });
     match Vec::from_iter(groups).join("; ") {
         all if all.is_empty() && !claims.is_empty() => "every claim is shown".to_owned(),
         all => all,

@@ -78,6 +78,12 @@ impl EvidenceCollector {
         })
     }
 
+    /// Has STS state an early expiration for later sessions, apart from those of one access key.
+    pub(super) async fn shorten_sessions(&self, except: Option<String>) -> Result<(), String> {
+        let command = RecordingCommand::ShortenSessions { except };
+        self.recording.send(command).await.map(drop)
+    }
+
     /// Ends the recording. With a cluster, it completes the checks that a short outage has left.
     pub async fn finish(self, cluster: Option<&Cluster>) -> GatewayEvidence {
         let _turn = self.recording.turn.lock().await;

@@ -6,13 +6,13 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    APP_ID_VARIABLE, Application, START_TIMEOUT,
+    APP_ID_VARIABLE, Application, Claim, START_TIMEOUT,
     evidence::CHECK_ID,
     probe::Probe,
     probing::PROBE_INTERVAL,
-    process::{MAX_ERROR_LINES, quoted, result_of, run, spawn},
+    process::{MAX_ERROR_LINES, quoted, result_of, run},
     recovery::Sample,
-    report::{CommandRun, RestartAttempt, STILL_SERVING},
+    report::{CommandRun, RegionReturn, RestartAttempt},
 };
 use crate::{definition::Time, error::Error, ground::Ground};
 
@@ -67,9 +67,45 @@ impl Application {
     pub async fn check(&mut self, rto: Option<Time>, deadline_ms: u64) {
         let has_failed =
             self.has_failed_restart() || self.checks.iter().any(|it| it.error.is_some());
-        let Some(command) = self.plan.check.as_ref().filter(|_| !has_failed) else {
-            return;
+        if !has_failed {
+            let run = self.repeat_check(rto, deadline_ms).await;
+            self.checks.extend(run);
+        }
+    }
+
+    /// Once the lost Regions are back, restarts it, so that it uses them again, and runs the check.
+    pub async fn examine_return(
+        &mut self,
+        ground: &Ground,
+        rto: Option<Time>,
+    ) -> Result<(), Error> {
+        let serves = self
+            .log
+            .borrow()
+            .ended
+            .last()
+            .is_some_and(|it| it.error.is_none());
+        let mut back = RegionReturn {
+            from_ms: self.observer.event("the Region is back"),
+            serves,
+            ..RegionReturn::default()
         };
+        // A restart would hide that its process has ended.
+        let may_restart = self.restart_obstacle().is_none()
+            && !self.plan.waive.contains(&Claim::Starts)
+            && (self.plan.restart.is_some() || self.exit_status().await.is_none());
+        if serves && may_restart {
+            back.restart = Some(self.relaunch(ground, self.limit(None, None)).await?);
+        }
+        if serves && back.restart.iter().all(|it| it.error.is_none()) {
+            back.check = self.repeat_check(rto, 0).await;
+        }
+        self.returned = Some(back);
+        Ok(())
+    }
+
+    async fn repeat_check(&self, rto: Option<Time>, deadline_ms: u64) -> Option<CommandRun> {
+        let command = self.plan.check.as_ref()?;
         let limit = self.limit(rto, Some(self.check_ms));
         let from_ms = self.observer.event("running the check");
         let mut failures = 0;
@@ -89,12 +125,12 @@ impl Application {
             }
         };
         let to_ms = self.note_end("the check", error.as_deref());
-        self.checks.push(CommandRun {
+        Some(CommandRun {
             from_ms,
             to_ms,
             failures,
             error,
-        });
+        })
     }
 
     /// Probes once more, after the service has been stopped for good.
@@ -129,7 +165,7 @@ impl Application {
     pub(super) async fn run_check(&self, command: &str, limit: Time) -> Result<(), String> {
         let mut environment = self.environment.clone();
         environment.set(APP_ID_VARIABLE, CHECK_ID);
-        run(command, &environment, &self.workspace, limit).await
+        run(command, &environment, &self.launcher, limit).await
     }
 
     /// Runs the failover command once. The probes go on, so it counts towards the RTO.
@@ -200,9 +236,10 @@ impl Application {
             sleep(3 * PROBE_INTERVAL).await;
         }
         profiles::forget_sessions(&self.environment)
-            .map_err(io_error("clean up", self.workspace.path()))?;
+            .map_err(io_error("clean up", self.launcher.workspace.path()))?;
         let mut probe = self.new_probe(ground).await?;
         let from_ms = self.observer.event("restarting the application");
+        let mut outlived_command = false;
         let error = if let Some(command) = self.plan.restart.clone() {
             let ran = self
                 .run_and_adopt(&command, &self.environment.clone(), limit)
@@ -218,7 +255,8 @@ impl Application {
             }
         } else if self.plan.probe.is_some() && probe.check().await.1.is_ok() {
             // A container may outlive the command that started it, with its caches.
-            Some(STILL_SERVING.to_owned())
+            outlived_command = true;
+            Some("the probe still succeeded after the command was stopped".to_owned())
         } else {
             self.launch(&mut probe, limit).await.err()
         };
@@ -232,7 +270,7 @@ impl Application {
             to_ms,
             error: error.clone(),
         };
-        if error.as_deref() != Some(STILL_SERVING) {
+        if !outlived_command {
             self.log.send_modify(|log| log.ended.push(sample));
         }
         self.resume_probing(probe);
@@ -241,6 +279,7 @@ impl Application {
             to_ms,
             error,
             had_ended,
+            outlived_command,
         })
     }
 
@@ -248,7 +287,7 @@ impl Application {
     pub(super) async fn launch(&mut self, probe: &mut Probe, limit: Time) -> Result<(), String> {
         let command = self.plan.command.as_ref();
         *self.process.get_mut() = command
-            .map(|it| spawn(it, &self.environment, &self.workspace))
+            .map(|it| self.launcher.spawn(it, &self.environment))
             .transpose()?;
         let result = tokio::select! {
             result = await_success(probe, limit.as_ms(), limit) => result,
@@ -273,7 +312,7 @@ impl Application {
         limit: Time,
     ) -> Result<(), String> {
         self.may_be_replaced = true;
-        let mut process = spawn(command, environment, &self.workspace)?;
+        let mut process = self.launcher.spawn(command, environment)?;
         // The command may kill the application, and wait until its process is gone.
         let reaping = async {
             self.exit().await;
@@ -286,7 +325,7 @@ impl Application {
         let output = quoted(environment, &process.bytes_so_far().await, MAX_ERROR_LINES);
         if ended.is_ok() && process.has_processes() {
             self.has_own_processes = true;
-            self.adopted.push((process, self.workspace.clone()));
+            self.adopted.push((process, self.launcher.clone()));
         }
         result_of(ended, limit.duration(), &output)
     }

@@ -1,12 +1,13 @@
 //! The application's ciphertexts, and which of them it could read without a Region. Pure.
 
+use kms_failover::Cause;
 use kms_types::{KeyArn, KeyId, Region};
 use meridian_local::key_use::{CallerId, KeyUse};
 use meridian_replicas::{Decryption, Obstacle, ObstacleKind};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::{earlier::needs_kms_to_verify, requests::RegionLoss};
+use super::{cause::Finding, earlier::needs_kms_to_verify, requests::RegionLoss};
 
 const MAX_PER_KEY: usize = 1_000;
 const MAX_CIPHERTEXTS: usize = 10_000;
@@ -48,8 +49,12 @@ pub(super) struct DataLedger {
     decrypts_by: BTreeMap<Region, BTreeSet<Option<String>>>,
     /// The same for all its operations.
     names: BTreeMap<Region, BTreeSet<Option<String>>>,
-    /// Whether services such as S3 have used keys for the application.
-    pub(super) has_service_data: bool,
+    /// The aliases by which any program has used each key.
+    #[serde(default)]
+    aliases: BTreeMap<KeyId, BTreeSet<String>>,
+    /// The services, such as S3, that have used keys for the application.
+    #[serde(default)]
+    pub(super) services: BTreeSet<String>,
 }
 
 /// The application's data without some Regions.
@@ -69,14 +74,42 @@ pub struct DataReport {
     pub truncated: bool,
     /// Further ciphertexts without a readable copy, which only the setup or a runbook has touched.
     pub unreadable_of_setup: u64,
+    /// The number of unreadable ciphertexts for each cause.
     #[serde(skip)]
-    pub(super) obstacles: BTreeSet<Obstacle>,
+    pub(super) obstacles: BTreeMap<KeyObstacle, u64>,
+    /// The same for those of the setup.
+    #[serde(skip)]
+    pub(super) setup_obstacles: BTreeMap<KeyObstacle, u64>,
     /// Why earlier MACs or signatures cannot be verified in the way that the application needs.
     #[serde(skip)]
-    pub(super) verifying_obstacles: BTreeSet<Obstacle>,
-    /// Why another key that makes no ciphertexts is unusable.
+    pub(super) verifying_obstacles: BTreeSet<KeyObstacle>,
+    /// Why other keys that make no ciphertexts are unusable.
     #[serde(skip)]
-    pub(super) signing_obstacle: Option<Obstacle>,
+    pub(super) signing_obstacles: BTreeSet<KeyObstacle>,
+}
+
+/// Why one key's data cannot be read in another Region.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct KeyObstacle {
+    pub(super) obstacle: Obstacle,
+    /// The key's id, and the aliases by which it was used.
+    pub(super) names: BTreeSet<String>,
+}
+
+/// What the application has written under one key of a survivor during outages.
+#[derive(Debug, Default)]
+pub(super) struct OutageWrites {
+    /// Their places in the ledger.
+    pub(super) items: BTreeSet<usize>,
+    /// Why the returned Region cannot read some of them.
+    pub(super) obstacle: Option<KeyObstacle>,
+    pub(super) has_unchecked: bool,
+}
+
+impl KeyObstacle {
+    pub(super) fn finding(&self) -> Finding {
+        Finding::of_obstacle(&self.obstacle).about(&self.names)
+    }
 }
 
 enum Readability<'a> {
@@ -111,18 +144,25 @@ impl DataItem {
             .find(|it| !is_done && !self.elsewhere.contains_key(*it))
     }
 
-    /// Adds the alias, by which users know their keys.
-    pub(super) fn explain(&self, obstacle: &Obstacle) -> Obstacle {
-        let alias = self
-            .used
-            .alias
-            .as_ref()
-            .filter(|_| obstacle.kind != ObstacleKind::AliasMissing);
-        let prefix = alias.map(|it| format!("{it}: ")).unwrap_or_default();
-        Obstacle {
-            detail: prefix + &obstacle.detail,
-            ..obstacle.clone()
-        }
+    /// For what it wrote during a loss that has ended: the opposite loss, in which the returned
+    /// Regions must read it.
+    pub(super) fn way_back(&self, loss: &RegionLoss) -> Option<RegionLoss> {
+        let is_new = self.is_data()
+            && !self.used.is_presented
+            && self.seen_ms.is_some_and(|ms| loss.contains(ms));
+        (is_new && loss.to_ms != u64::MAX && self.stays_home(loss)).then(|| RegionLoss {
+            lost: BTreeSet::from([self.used.key.region.clone()]),
+            survivors: Vec::from_iter(loss.lost.iter().cloned()),
+            ..*loss
+        })
+    }
+
+    /// Whether the application needs KMS to read or verify it later, and may do so.
+    fn is_data(&self) -> bool {
+        let is_write_only =
+            matches!(self.at_home, Some(Decryption::Refused(_))) && !self.was_decrypted;
+        self.used.ciphertext.is_some() && !is_write_only
+            || needs_kms_to_verify(&self.used.request.operation)
     }
 }
 
@@ -131,9 +171,13 @@ impl DataLedger {
     pub(super) fn add(&mut self, mut used: KeyUse, seen_ms: Option<u64>) {
         // Services treat every key as a single-Region key, and replicate by re-encrypting.
         if used.caller.is_service() {
-            self.has_service_data |= seen_ms.is_some();
+            let name = used.caller.access_key_id.split('.').next();
+            let name = name.filter(|_| seen_ms.is_some());
+            self.services.extend(name.map(str::to_owned));
             return;
         }
+        let aliases = self.aliases.entry(used.key.key).or_default();
+        aliases.extend(used.alias.clone());
         let was_decrypted = used.is_decrypted && seen_ms.is_some();
         if seen_ms.is_some() {
             let callers = self.callers.entry(used.key.region.clone()).or_default();
@@ -216,6 +260,72 @@ impl DataLedger {
 
     pub(super) fn keys(&self) -> Vec<KeyArn> {
         self.per_key.keys().cloned().collect()
+    }
+
+    /// Returns the key's id, and the aliases by which it was used.
+    pub(super) fn names_of(&self, key: KeyId) -> BTreeSet<String> {
+        let aliases = self.aliases.get(&key).into_iter().flatten().cloned();
+        aliases.chain([key.to_string()]).collect()
+    }
+
+    pub(super) fn has_data(&self) -> bool {
+        self.items.iter().any(DataItem::is_data)
+    }
+
+    /// Adds the alias, by which users know their keys.
+    fn explain(&self, item: &DataItem, obstacle: &Obstacle) -> KeyObstacle {
+        let alias = item.used.alias.iter();
+        let alias = alias.filter(|_| obstacle.kind != ObstacleKind::AliasMissing);
+        let prefix = String::from_iter(alias.map(|it| format!("{it}: ")));
+        KeyObstacle {
+            obstacle: Obstacle {
+                detail: prefix + &obstacle.detail,
+                ..obstacle.clone()
+            },
+            names: self.names_of(item.used.key.key),
+        }
+    }
+
+    /// Returns what it wrote during the losses that have ended, by key.
+    pub(super) fn outage_writes(&self, losses: &[RegionLoss]) -> BTreeMap<&KeyArn, OutageWrites> {
+        let mut all: BTreeMap<_, OutageWrites> = BTreeMap::new();
+        for (position, item) in self.items.iter().enumerate() {
+            let Some(back) = losses.iter().find_map(|loss| item.way_back(loss)) else {
+                continue;
+            };
+            let writes = all.entry(&item.used.key).or_default();
+            writes.items.insert(position);
+            match self.readability(item, &back) {
+                Readability::Readable => {}
+                Readability::Unknown => writes.has_unchecked = true,
+                Readability::Unreadable(_) if writes.obstacle.is_some() => {}
+                Readability::Unreadable(obstacle) => {
+                    let stale = self.stale_alias(item, &back);
+                    writes.obstacle = Some(self.explain(item, stale.as_ref().unwrap_or(obstacle)));
+                }
+            }
+        }
+        all
+    }
+
+    /// If the item's alias names a multi-Region key at home, it should name that key's replica.
+    fn stale_alias(&self, item: &DataItem, back: &RegionLoss) -> Option<Obstacle> {
+        let alias = item.used.alias.as_ref()?;
+        let own = &item.used.key;
+        let mut same = self
+            .items
+            .iter()
+            .filter(|it| it.used.alias == item.used.alias);
+        let home = &same
+            .find(|it| back.survivors.contains(&it.used.key.region))?
+            .used
+            .key;
+        let detail = format!(
+            "{alias} names key {} in {}, but key {} in {}",
+            own.key, own.region, home.key, home.region
+        );
+        (home.key.is_multi_region() && home.key != own.key)
+            .then(|| Obstacle::new(Cause::Alias, detail))
     }
 
     pub(super) fn position(&self, ciphertext: &str) -> Option<usize> {
@@ -301,21 +411,22 @@ impl DataLedger {
                 && let Readability::Unreadable(obstacle) = self.readability(item, loss)
             {
                 match needs_kms_to_verify(&item.used.request.operation) {
-                    true => drop(report.verifying_obstacles.insert(item.explain(obstacle))),
-                    false => report.signing_obstacle = Some(item.explain(obstacle)),
+                    true => &mut report.verifying_obstacles,
+                    false => &mut report.signing_obstacles,
                 }
+                .insert(self.explain(item, obstacle));
             }
             if item.used.ciphertext.is_some()
                 && item.seen_ms.is_none()
                 && loss.lost.contains(&item.used.key.region)
-                && matches!(self.readability(item, loss), Readability::Unreadable(_))
+                && let Readability::Unreadable(obstacle) = self.readability(item, loss)
                 && !copies.has_readable(item)
             {
                 report.unreadable_of_setup += 1;
+                let obstacle = self.explain(item, obstacle);
+                *report.setup_obstacles.entry(obstacle).or_default() += 1;
             }
-            let is_write_only =
-                matches!(item.at_home, Some(Decryption::Refused(_))) && !item.was_decrypted;
-            if is_write_only
+            if !item.is_data()
                 || item.used.ciphertext.is_none()
                 || item.seen_ms.is_none_or(|ms| ms > loss.to_ms)
             {
@@ -337,7 +448,8 @@ impl DataLedger {
                 }
                 Readability::Unreadable(obstacle) if item.digest().is_some() && !may_have_copy => {
                     report.unreadable += 1;
-                    report.obstacles.insert(item.explain(obstacle));
+                    let obstacle = self.explain(item, obstacle);
+                    *report.obstacles.entry(obstacle).or_default() += 1;
                 }
                 _ => report.unchecked += 1,
             }

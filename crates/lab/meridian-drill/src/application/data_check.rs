@@ -193,11 +193,11 @@ impl DataChecker {
         let (item, region) = {
             let evidence = self.evidence.lock();
             let item = evidence.data.items.get(index)?;
-            let region = evidence
-                .losses
-                .iter()
-                .find_map(|loss| item.next_region(loss))?;
-            (item.clone(), region.clone())
+            let region = evidence.losses.iter().find_map(|loss| {
+                let back = item.way_back(loss);
+                item.next_region(back.as_ref().unwrap_or(loss)).cloned()
+            })?;
+            (item.clone(), region)
         };
         let found = self.obstacles(&item, &region).await?;
         self.evidence

@@ -1,183 +1,26 @@
 //! Explains an outage of the application by its own requests. Pure.
 
-use kms_failover::Cause;
 use meridian_local::{
     key_use::uses_key,
     recording::{RequestResult, RequestTarget},
 };
-use meridian_replicas::{Obstacle, ObstacleKind};
-use serde::Serialize;
+use meridian_replicas::Obstacle;
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
 };
 
 use super::{
+    cause::{FailureCause, Finding},
     evidence::GatewayEvidence,
     requests::{RequestSource, UserRequest, describe, is_essential, loss_at},
 };
-use crate::html::time;
+use crate::wording::time;
 
 /// A shorter wait for a silent Region is an ordinary timeout.
 pub(super) const MIN_HANG_MS: u64 = 5_000;
-/// The topic of the findings about whether and when the application fails over.
-pub(super) const FAILOVER: &str = "failover";
 /// A failover within this time of the first failure is not slow.
 const PROMPT_MS: u64 = 1_000;
-
-/// The cause of a failure, and its usual fix.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Finding {
-    /// A stable name, such as `no-failover`.
-    pub cause: &'static str,
-    /// Why a survivor refuses the key, as the twin names it. `cause` may cover several of these.
-    pub precise_cause: Option<Cause>,
-    /// What the drill saw.
-    pub detail: String,
-    /// What to do.
-    pub fix: &'static str,
-    /// Equal for findings that describe one behavior, as different faults and requests show it.
-    #[serde(skip)]
-    pub(super) topic: Option<&'static str>,
-}
-
-impl Finding {
-    /// Returns the cause for a person: the precise one, with the stable name if that differs.
-    pub(crate) fn title(&self) -> String {
-        match self
-            .precise_cause
-            .map(Cause::name)
-            .filter(|name| *name != self.cause)
-        {
-            Some(precise) => format!("{} ({precise})", self.cause),
-            None => self.cause.to_owned(),
-        }
-    }
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(super) enum FailureCause {
-    Key(ObstacleKind),
-    NoFailover,
-    SlowFailover,
-    PartialFailover,
-    ReadsOnlyAtHome,
-    WritesNeedBoth,
-    Hang,
-    PinnedArn,
-    UnknownRegion,
-    StsDependency,
-    IamDependency,
-    Promotion,
-    Crash,
-    FailedRequests,
-    RefusedRequests,
-    Unexplained,
-}
-
-impl FailureCause {
-    pub(super) fn because(self, detail: impl Into<String>) -> Finding {
-        let (cause, fix) = match self {
-            Self::Key(kind @ ObstacleKind::SingleRegionKey) => ("single-region-key", kind.fix()),
-            Self::Key(kind @ ObstacleKind::NoReplica) => ("no-replica", kind.fix()),
-            Self::Key(kind @ ObstacleKind::AliasMissing) => ("alias-missing", kind.fix()),
-            Self::Key(kind @ ObstacleKind::GrantMissing) => ("grant-missing", kind.fix()),
-            Self::Key(kind @ ObstacleKind::PolicyMissing) => ("policy-missing", kind.fix()),
-            Self::NoFailover => (
-                "no-failover",
-                "Send the request to another Region when it fails or times out.",
-            ),
-            Self::SlowFailover => (
-                "slow-failover",
-                "Fail over sooner: after fewer errors, retries or health checks.",
-            ),
-            Self::PartialFailover => (
-                "partial-failover",
-                "Fail over every request, on errors and on timeouts, also at startup. Return to a \
-                 Region only when it has been stable for a while.",
-            ),
-            Self::ReadsOnlyAtHome => (
-                "partial-failover",
-                "Read a record in any Region that has its key, and not only in the one that wrote \
-                 it. In the AWS Encryption SDK, use a multi-Region-aware keyring.",
-            ),
-            Self::WritesNeedBoth => (
-                "partial-failover",
-                "Let a write succeed if only one of its Regions responds, or use one multi-Region \
-                 key and fail over.",
-            ),
-            Self::Hang => (
-                "hang",
-                "Set connect and read timeouts of a few seconds, and few retries, before failover.",
-            ),
-            Self::PinnedArn => ("pinned-arn", Cause::PinnedArn.fix()),
-            Self::UnknownRegion => (
-                "unknown-region",
-                "Name your application's Regions with --regions.",
-            ),
-            Self::StsDependency => (
-                "sts-dependency",
-                "Call the Regional STS endpoint of the Region that you fail over to.",
-            ),
-            Self::IamDependency => (
-                "iam-dependency",
-                "Create users, roles and policies in advance. On AWS, the IAM API needs us-east-1.",
-            ),
-            Self::Promotion => (
-                "promotion",
-                "Use the replicas as they are. On AWS, only the primary's Region can hand it over.",
-            ),
-            Self::Crash => ("crash", "Handle KMS errors instead of exiting."),
-            Self::FailedRequests => (
-                "failed-requests",
-                "Retry throttling and server errors with backoff, and handle other errors.",
-            ),
-            Self::RefusedRequests => (
-                "failed-requests",
-                "A retry will not help. Correct the request, or the key or credentials that it \
-                 uses in that Region.",
-            ),
-            Self::Unexplained => ("unexplained", "Read the application's log for that time."),
-        };
-        Finding {
-            cause,
-            precise_cause: matches!(self, Self::PinnedArn).then_some(Cause::PinnedArn),
-            detail: detail.into(),
-            fix,
-            topic: match self {
-                Self::NoFailover | Self::SlowFailover | Self::PartialFailover => Some(FAILOVER),
-                Self::ReadsOnlyAtHome | Self::WritesNeedBoth | Self::Hang | Self::StsDependency => {
-                    Some(fix)
-                }
-                _ => None,
-            },
-        }
-    }
-
-    pub(super) fn name(self) -> &'static str {
-        self.because("").cause
-    }
-
-    /// Returns the cause if nothing made up for a request to a lost Region.
-    pub(super) fn of_unmet(target: &RequestTarget) -> Self {
-        match target.service.as_str() {
-            "sts" => Self::StsDependency,
-            "iam" => Self::IamDependency,
-            _ if target.operation == "UpdatePrimaryRegion" => Self::Promotion,
-            _ => Self::NoFailover,
-        }
-    }
-}
-
-impl From<Obstacle> for Finding {
-    fn from(obstacle: Obstacle) -> Self {
-        Self {
-            precise_cause: obstacle.cause,
-            fix: obstacle.fix(),
-            ..FailureCause::Key(obstacle.kind).because(obstacle.detail)
-        }
-    }
-}
 
 /// Explains why the application or its check failed in `period`. `has_relapsed` is set if it
 /// failed on and off, and `wait_ms` is its longest probe in that time.
@@ -253,7 +96,7 @@ pub(super) fn diagnose(
                 .iter()
                 .filter(|it| it.end_ms() < outage.period.end)
                 .count()
-                > 1
+                > usize::from(!first.target.is_emulated())
                 || outage.waited_ms(first) >= MIN_HANG_MS)
         {
             findings.push(outage.explain(first));
@@ -273,7 +116,9 @@ pub(super) fn diagnose(
     match worst {
         Some(worst) => vec![outage.explain(worst)],
         None => Vec::from_iter(failed.take(1).map(|it| {
-            match it.target.service == "kms" || served.contains(it.purpose()) {
+            // These failed outside the lost Regions, so a copy in another one would not help.
+            let is_data_plane = it.target.service == "kms" || it.target.is_emulated();
+            match is_data_plane || served.contains(it.purpose()) {
                 true => FailureCause::FailedRequests.because(outcome(it)),
                 false => FailureCause::of_unmet(&it.target).because(outcome(it)),
             }
@@ -340,12 +185,9 @@ impl Outage<'_> {
             .is_some_and(|it| request.purpose() == "Encrypt" && self.evidence.writes_in_both(it));
         match first_move_ms {
             _ if writes_in_both && !self.has_relapsed && (is_prompt || first_move_ms.is_none()) => {
-                let mut finding = FailureCause::WritesNeedBoth
-                    .because(format!("{seen}; it writes in two Regions, and needs both"));
-                if !moves_others {
-                    finding.cause = FailureCause::NoFailover.name();
-                }
-                finding
+                let is_partial = moves_others;
+                FailureCause::WritesNeedBoth { is_partial }
+                    .because(format!("{seen}; it writes in two Regions, and needs both"))
             }
             None if moves_others => {
                 let cause = match request.purpose() {
@@ -357,8 +199,10 @@ impl Outage<'_> {
                 ))
             }
             None if !is_kms || !earlier.iter().any(|it| is_same(&it)) => {
+                let resource = request.target.key.iter().filter(|_| !is_kms);
                 FailureCause::of_unmet(&request.target)
                     .because(format!("{seen}, and was not sent to another Region"))
+                    .about(resource)
             }
             Some(at_ms) if !self.has_relapsed && !is_prompt => {
                 FailureCause::SlowFailover.because(format!(
@@ -383,6 +227,9 @@ fn explain_refusal(evidence: &GatewayEvidence, request: &UserRequest) -> Vec<Fin
         Some(loss) if loss.lost.contains(region) => return Vec::new(),
         Some(loss) if !loss.survivors.contains(region) => FailureCause::UnknownRegion,
         None => FailureCause::RefusedRequests,
+        Some(_) if request.target.is_emulated() && is_about_missing_resource(code) => {
+            FailureCause::ServiceDependency
+        }
         Some(_) if request.target.service != "kms" => FailureCause::RefusedRequests,
         Some(_) if named_region.is_some_and(|named| named != region.as_str()) => {
             FailureCause::PinnedArn
@@ -395,17 +242,21 @@ fn explain_refusal(evidence: &GatewayEvidence, request: &UserRequest) -> Vec<Fin
             [] => FailureCause::RefusedRequests,
             obstacles => {
                 let finding = |obstacle: &Obstacle| {
-                    let detail = format!("{seen}: {}", obstacle.detail);
-                    Finding::from(Obstacle {
-                        detail,
-                        ..obstacle.clone()
-                    })
+                    FailureCause::Key(obstacle.kind, obstacle.cause)
+                        .because(format!("{seen}: {}", obstacle.detail))
+                        .about([request.key_name()])
                 };
                 return obstacles.iter().map(finding).collect();
             }
         },
     };
-    vec![cause.because(seen)]
+    vec![cause.because(seen).about([request.key_name()])]
+}
+
+/// Each service has its own code, such as `NoSuchBucket` or `ParameterNotFound`.
+fn is_about_missing_resource(code: &str) -> bool {
+    let parts = ["NoSuch", "NotFound", "NonExistent", "DoesNotExist", "404"];
+    parts.iter().any(|part| code.contains(part))
 }
 
 fn outcome(request: &UserRequest) -> String {

@@ -141,6 +141,12 @@ impl DataHistory {
             .filter(|it| !loss.lost.contains(&it.key.region))
     }
 
+    /// Returns the places in the ledger of what was read since `from_ms`.
+    pub(super) fn items_read_since(&self, from_ms: u64) -> BTreeSet<usize> {
+        let later = self.reads.iter().filter(|it| it.at_ms >= from_ms);
+        later.filter_map(|it| it.item).collect()
+    }
+
     /// Returns those during the loss of data from before it.
     pub(super) fn reads_in<'a>(&'a self, loss: &'a RegionLoss) -> impl Iterator<Item = &'a Read> {
         self.reads_elsewhere(loss)

@@ -3,7 +3,7 @@
 use kms_types::{KeyId, Region};
 use meridian_local::{
     key_use::may_write,
-    recording::{RecordedRequest, RequestResult},
+    recording::{RecordedRequest, RequestResult, RequestTarget},
 };
 use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
@@ -38,6 +38,12 @@ pub struct GatewayEvidence {
     pub(super) refusals: Refusals,
     /// Whether the application has sent an STS request whose Region cannot be told.
     pub(super) has_unplaced_sts: bool,
+    /// Whether it has received a session that it must renew during the drill.
+    #[serde(default)]
+    pub(super) has_short_session: bool,
+    /// Its writes during a loss that no lost Region gets a copy of, one for each bucket or table.
+    #[serde(default)]
+    pub(super) stranded_writes: Vec<RequestTarget>,
     /// Whether its settings name the global STS endpoint.
     pub(super) has_global_sts: bool,
     /// Why its check may be independent of what it reads at its start.
@@ -90,6 +96,16 @@ impl GatewayEvidence {
         }
     }
 
+    /// Whether a Region is lost now, while another survives.
+    pub fn is_in_loss(&self) -> bool {
+        self.losses.last().is_some_and(|it| it.to_ms == u64::MAX)
+    }
+
+    /// Returns the Regions that have been lost at any time.
+    pub fn lost_regions(&self) -> BTreeSet<Region> {
+        BTreeSet::from_iter(self.losses.iter().flat_map(|it| it.lost.clone()))
+    }
+
     /// Whether a `run` step has changed something through the API.
     pub fn has_runbook_write(&self) -> bool {
         self.requests
@@ -125,6 +141,16 @@ impl GatewayEvidence {
             loss_at(&self.losses, request.at_ms).filter(|_| source == RequestSource::Application)
         {
             self.contexts.add(&request, loss);
+            let target = &request.target;
+            let mut known = self.stranded_writes.iter();
+            if request
+                .copied_to
+                .is_some_and(|it| it.is_disjoint(&loss.lost))
+                && !loss.lost.contains(&target.region)
+                && !known.any(|it| it.has_same_resource(target))
+            {
+                self.stranded_writes.push(target.clone());
+            }
         }
         if let (RequestResult::Refused(code), Some((caller, refused))) =
             (&request.result, request.refused)
@@ -141,6 +167,15 @@ impl GatewayEvidence {
             self.refusals.add(refusal);
         }
         let has_succeeded = request.result == RequestResult::Succeeded;
+        self.has_short_session |=
+            has_succeeded && request.is_short_session && source == RequestSource::Application;
+        if let Some(caller) = &request.service_caller
+            && is_own
+            && has_succeeded
+            && self.data.services.contains(&request.target.service)
+        {
+            self.identities.add(caller);
+        }
         let own_ms = is_own.then_some(request.at_ms);
         let setup_ms = (source == RequestSource::Setup).then_some(0);
         for used in request.uses {
@@ -191,6 +226,8 @@ impl GatewayEvidence {
                     self.contexts = ContextLog::default();
                     self.identities = Identities::default();
                     self.has_unplaced_sts = false;
+                    self.has_short_session = false;
+                    self.stranded_writes.clear();
                 }
                 RequestSource::Application
             }

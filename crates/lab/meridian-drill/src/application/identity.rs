@@ -131,6 +131,11 @@ impl ProfileRoles {
         Ok(roles)
     }
 
+    /// Returns the id of the access key with which the profiles assume their roles.
+    pub(super) fn source_key(&self) -> Option<String> {
+        Some(self.source.as_ref()?.1.credentials().0.to_owned())
+    }
+
     /// Deletes the drill's user.
     pub(super) async fn clean_up(&self) -> Result<(), CallFailure> {
         match &self.source {

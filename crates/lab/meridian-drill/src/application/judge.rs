@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod claim_tests;
+mod comeback;
 mod commands;
 mod dependencies;
 mod proof;
@@ -13,26 +14,29 @@ mod tests;
 
 use kms_os::table::escape_text;
 use kms_types::Region;
+use meridian_local::call_fault::key_name;
 use meridian_report::Verdict::{self, Failed, Inconclusive, Passed};
 use std::{collections::BTreeSet, ops::Range};
 
 use super::{
+    cause::{FailureCause, Finding},
     claims::{self, Claim, ClaimResult},
     data::DataReport,
-    diagnosis::{FailureCause, Finding, MIN_HANG_MS, diagnose},
+    diagnosis::{MIN_HANG_MS, diagnose},
     evidence::GatewayEvidence,
+    hold::HeldOutage,
     recovery::{FaultRecovery, RecoveryState, recoveries, without_stalls},
-    report::{ApplicationReport, CommandRun},
+    report::{ApplicationReport, CommandRun, ProbeLatency},
     requests::{RequestBucket, RequestSource, loss_at},
     unmet::UnmetRequest,
 };
 use crate::{
-    checks::Check,
+    checks::{Check, Checks},
     definition::{ApplicationPlan, Targets, Time},
-    html::time,
     stalls::Stall,
     targets::SHORTENED,
     timeline::FaultWindow,
+    wording::time,
 };
 
 const WARNING: &str = "WARNING: ";
@@ -54,6 +58,8 @@ pub struct RecordedRun<'a> {
     pub targets: &'a Targets,
     /// Whether the drill plays by AWS's rules.
     pub aws_rules: bool,
+    /// Whether it runs on a deployment, where it sees no requests.
+    pub is_on_deployment: bool,
     /// Whether a command has promoted a key of a lost Region, or tried to.
     pub has_promoted: bool,
     /// Whether `--quick` or `--duration` has shortened a fault.
@@ -75,12 +81,20 @@ pub struct Judgement {
     pub summary: Vec<String>,
     /// Those that it begins with.
     problems: Vec<String>,
+    /// Those that follow them.
+    cautions: Vec<String>,
     /// The table of claims.
     pub claims: Vec<ClaimResult>,
     /// What refutes a claim, or keeps it from being shown.
     objections: Vec<(Claim, Verdict, String)>,
     /// Who the application was.
     pub identities: Vec<String>,
+    /// The services that it has called.
+    pub services: BTreeSet<String>,
+    /// How long its probes took.
+    pub latency: Option<ProbeLatency>,
+    /// Whether its RTO says nothing, because it served again only after a fault had ended.
+    pub is_rto_unearned: bool,
     /// Its requests over time.
     pub requests: Vec<RequestBucket>,
     /// Causes and fixes.
@@ -97,22 +111,28 @@ pub struct Judgement {
 pub fn judge(run: &RecordedRun<'_>) -> Judgement {
     let mut judgement = Judgement::default();
     if let Some(application) = run.application {
+        let data = run.evidence.map(|it| it.data.reports(&it.losses));
+        judgement.data = data.unwrap_or_default();
         judgement.judge_recovery(run, application);
         judgement.judge_commands(run, application);
     }
     if let Ok(evidence) = run.evidence {
         judgement.judge_requests(run, evidence);
     }
-    if let Some(application) = run.application {
-        judgement.judge_data(run);
-        judgement.judge_claims(run, application);
-        let claims = claims::in_words(&judgement.claims);
-        judgement
-            .summary
-            .push(format!("{}{claims}.", claims::SUMMARY));
+    match run.application {
+        Some(application) => {
+            judgement.judge_data(run);
+            judgement.judge_return(run, application);
+            judgement.judge_claims(run, application);
+            judgement.judge_end(run, application);
+        }
+        None => judgement.judge_absence(run),
     }
-    judgement.problems.sort_by_key(|it| it.starts_with(WARNING));
-    judgement.summary.splice(..0, judgement.problems.drain(..));
+    let first = judgement
+        .problems
+        .drain(..)
+        .chain(judgement.cautions.drain(..));
+    judgement.summary.splice(..0, first);
     judgement
 }
 
@@ -144,6 +164,36 @@ impl RecordedRun<'_> {
                 .filter(|it| it.is_active_at(check.from_ms));
             check.error.is_some() || active.all(|it| it.to_ms.is_none_or(|ms| ms >= check.to_ms))
         })
+    }
+
+    /// Whether a claim that is not checked makes the drill inconclusive.
+    fn needs_proof(&self) -> bool {
+        let may_have_lost_region = match self.evidence {
+            Ok(evidence) => !evidence.losses.is_empty(),
+            Err(_) => !self.is_on_deployment,
+        };
+        self.plan.prove || self.aws_rules || may_have_lost_region
+    }
+
+    /// Absent if no Region was lost.
+    fn held_outage(&self) -> Option<HeldOutage<'_>> {
+        let evidence = self.evidence.ok().filter(|it| !it.losses.is_empty())?;
+        let ApplicationReport {
+            restarts, checks, ..
+        } = self.application?;
+        Some(HeldOutage::new(
+            evidence,
+            self.faults,
+            restarts,
+            checks,
+            self.end_ms,
+        ))
+    }
+
+    /// Whether the user accepts that the data of the key with these names is unreadable.
+    fn accepts(&self, names: &BTreeSet<String>) -> bool {
+        let mut accepted = self.plan.accept_unreadable.iter();
+        accepted.any(|it| names.contains(key_name(it)))
     }
 
     fn rto_ms(&self) -> Option<u64> {
@@ -230,10 +280,12 @@ impl Judgement {
         {
             sentence += "; a longer fault would decide the target";
         }
-        if verdict == Failed && (rto_ms.is_some() || !run.is_shortened) {
+        let is_refuted = verdict == Failed && (rto_ms.is_some() || !run.is_shortened);
+        if is_refuted {
             self.object(Claim::Serving, Failed, &sentence);
         } else if run.is_shortened {
-            self.object(Claim::Serving, Inconclusive, "The faults were shortened");
+            let sentence = "The faults were shortened; omit --quick and --duration";
+            self.object(Claim::Serving, Inconclusive, sentence);
         } else if verdict == Inconclusive && worst.is_some() {
             self.object(Claim::Serving, Inconclusive, &sentence);
         }
@@ -250,7 +302,7 @@ impl Judgement {
         // Shortened faults are often over before a probe is.
         let is_telling =
             |it: &FaultRecovery| !run.is_shortened || it.state != RecoveryState::Unobserved;
-        if is_required || worst.as_ref().is_some_and(is_telling) {
+        if is_required || !is_refuted && worst.as_ref().is_some_and(is_telling) {
             self.conclude(
                 is_required.then_some("target: app recovery"),
                 verdict,
@@ -305,6 +357,82 @@ impl Judgement {
         }
     }
 
+    /// Adds the checks that hold whatever the targets are, and sums up.
+    fn judge_end(&mut self, run: &RecordedRun<'_>, application: &ApplicationReport) {
+        let mut checks = Checks::default();
+        application.judge(&mut checks);
+        self.checks.extend(checks.into_list());
+        self.is_rto_unearned = run.targets.app_recovery == Some(true)
+            && (self.recovery.iter().any(FaultRecovery::needed_fault_to_end)
+                || application.restarts.iter().any(|it| it.error.is_some()));
+        self.latency = self.probe_latency(run, application);
+        self.summary.extend(self.latency.map(|it| {
+            let [before, during] = [it.before_ms, it.during_ms].map(time);
+            format!("A probe took {before} before the fault, and {during} during it.")
+        }));
+        if let Ok(evidence) = run.evidence {
+            let own = evidence.requests.of(RequestSource::Application);
+            self.services = own.map(|it| it.target.service.clone()).collect();
+        }
+        if !self.services.is_empty() {
+            let names = Vec::from_iter(self.services.iter().map(|it| escape_text(it)));
+            self.summary
+                .push(format!("The drill saw it call {}.", names.join(", ")));
+        }
+        if run.is_on_deployment {
+            let scope = "On a deployment, the verdict covers only the probe and the check.";
+            self.summary.push(scope.to_owned());
+        }
+        let claims = claims::in_words(&self.claims);
+        self.summary.push(format!("{}{claims}.", claims::SUMMARY));
+    }
+
+    /// Without an application, the causes are those of the runbook.
+    fn judge_absence(&mut self, run: &RecordedRun<'_>) {
+        let advice = self
+            .findings
+            .iter()
+            .map(|it| format!("{}. {}", it.detail, it.fix));
+        self.warnings.extend(advice);
+        let Targets {
+            app_rto,
+            app_errors,
+            app_unreadable,
+            ..
+        } = run.targets;
+        if app_rto.is_some() || app_unreadable.or(*app_errors).is_some() {
+            self.not_judged
+                .push(("app recovery".to_owned(), "there is no application"));
+        }
+    }
+
+    fn probe_latency(
+        &self,
+        run: &RecordedRun<'_>,
+        application: &ApplicationReport,
+    ) -> Option<ProbeLatency> {
+        let median = |period: Range<u64>| {
+            let good = application.samples.iter().filter(|it| {
+                let mut restarts = application.restarts.iter();
+                it.error.is_none()
+                    && period.contains(&it.from_ms)
+                    && period.contains(&it.to_ms)
+                    && restarts.all(|restart| restart.to_ms != it.from_ms)
+            });
+            let mut times = Vec::from_iter(good.map(|it| it.to_ms - it.from_ms));
+            times.sort_unstable();
+            times.get(times.len() / 2).copied()
+        };
+        let steady = self
+            .recovery
+            .iter()
+            .filter(|it| it.is_steady && run.plan.has_probe());
+        Some(ProbeLatency {
+            before_ms: median(0..run.faults.first()?.from_ms)?,
+            during_ms: steady.filter_map(|it| median(it.from_ms..it.to_ms)).max()?,
+        })
+    }
+
     /// Whether the user's own tests succeeded throughout, so that the application may have a way
     /// that the drill cannot see, such as an offline key.
     fn has_own_way(&self, run: &RecordedRun<'_>) -> bool {
@@ -330,7 +458,7 @@ impl Judgement {
 
     /// States a result. Without a check of this name, a bad one is only a warning.
     fn conclude(&mut self, name: Option<&str>, verdict: Verdict, sentence: String) {
-        let mut sentence = escape_text(sentence.trim_end_matches('.'));
+        let sentence = escape_text(sentence.trim_end_matches('.'));
         match name {
             Some(name) => self.checks.push(Check {
                 outcome: verdict,
@@ -338,8 +466,8 @@ impl Judgement {
             }),
             None if verdict == Passed => {}
             None => {
-                self.warnings.push(sentence.clone());
-                sentence.insert_str(0, WARNING);
+                self.cautions.push(format!("{WARNING}{sentence}."));
+                return self.warnings.push(sentence);
             }
         }
         if verdict != Passed {
@@ -390,23 +518,8 @@ impl Judgement {
 
     fn add_finding(&mut self, mut finding: Finding) {
         finding.detail = escape_text(&finding.detail);
-        // The last clause names the key or the request that is at fault.
-        let subject = |it: &Finding| match it.topic {
-            Some(topic) => (topic, None),
-            None => {
-                let last = it.detail.rsplit(": ").next().unwrap_or_default();
-                // A refusal and the drill's own Decrypt describe a missing key in different words.
-                let key = last
-                    .strip_prefix("key ")
-                    .and_then(|rest| rest.split(' ').next());
-                (it.cause, Some(key.unwrap_or(last).to_owned()))
-            }
-        };
         if self.findings.len() < MAX_FINDINGS
-            && !self
-                .findings
-                .iter()
-                .any(|it| subject(it) == subject(&finding))
+            && !self.findings.iter().any(|it| it.is_same(&finding))
         {
             self.findings.push(finding);
         }

@@ -5,7 +5,7 @@ use http::{Request, header};
 use http_body_util::{BodyExt, Full};
 use kms_client::Endpoint;
 use kms_os::{error::explain, table::escape_text};
-use meridian_runner::{Environment, Process, Workspace, split};
+use meridian_runner::Environment;
 use std::{
     io,
     sync::Arc,
@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     SharedEvidence,
-    process::run_to_end,
+    process::{Launcher, run_to_end},
     requests::{RequestSource, UserRequest},
 };
 use crate::{
@@ -37,9 +37,9 @@ pub(super) struct Probe {
 enum Kind {
     Url(Box<Endpoint>),
     Command {
-        words: Vec<String>,
+        command: String,
         environment: Environment,
-        workspace: Arc<Workspace>,
+        launcher: Arc<Launcher>,
     },
     /// Watches the KMS requests of other clients at the gateway.
     Calls {
@@ -59,7 +59,7 @@ impl Probe {
         plan: &ApplicationPlan,
         ground: &Ground,
         environment: &Environment,
-        workspace: &Arc<Workspace>,
+        launcher: &Arc<Launcher>,
         evidence: Option<SharedEvidence>,
     ) -> Result<Self, Error> {
         let invalid = SetupError::Application;
@@ -69,12 +69,11 @@ impl Probe {
                 PROBE_TIMEOUT,
             )
         } else if let Some(command) = &plan.probe_command {
-            let words = split(command).map_err(|error| invalid(error.to_string()))?;
             (
                 Kind::Command {
-                    words,
+                    command: command.clone(),
                     environment: environment.clone(),
-                    workspace: workspace.clone(),
+                    launcher: launcher.clone(),
                 },
                 PROBE_TIMEOUT,
             )
@@ -109,14 +108,14 @@ impl Probe {
                 Err(_) => Err(format!("no response within {limit:?}")),
             },
             Kind::Command {
-                words,
+                command,
                 environment,
-                workspace,
-            } => match Process::start(words, environment, workspace) {
+                launcher,
+            } => match launcher.spawn(command, environment) {
                 Ok(process) => run_to_end(process, environment, limit, 0)
                     .await
                     .map_err(|why| format!("the probe {why}")),
-                Err(error) => Err(explain(&error)),
+                Err(why) => Err(why),
             },
             Kind::Calls { evidence, seen } => next_call(evidence, seen, limit, &mut started).await,
         };

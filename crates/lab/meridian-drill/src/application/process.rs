@@ -1,8 +1,9 @@
 //! Runs one of the user's commands, and says how it ended.
 
 use kms_os::{error::explain, table::escape_text};
+use meridian_apptest::FileView;
 use meridian_runner::{CommandError, Environment, Process, Workspace, split};
-use std::{process::ExitStatus, time::Duration};
+use std::{process::ExitStatus, sync::Arc, time::Duration};
 use tokio::time::{error::Elapsed, timeout};
 
 use crate::definition::Time;
@@ -10,25 +11,58 @@ use crate::definition::Time;
 pub(super) const MAX_ERROR_LINES: usize = 2;
 const MAX_LINE_CHARS: usize = 200;
 
-pub(super) fn spawn(
-    command: &str,
-    environment: &Environment,
-    workspace: &Workspace,
-) -> Result<Process, String> {
-    split(command)
-        .and_then(|words| Process::start(&words, environment, workspace))
+/// Starts the application's commands, in the view of the files that they share.
+pub(super) struct Launcher {
+    pub(super) workspace: Workspace,
+    files: Option<Arc<FileView>>,
+}
+
+impl From<Workspace> for Launcher {
+    fn from(workspace: Workspace) -> Self {
+        let files = None;
+        Self { workspace, files }
+    }
+}
+
+impl Launcher {
+    pub(super) fn create(
+        environment: &mut Environment,
+        files: Option<Arc<FileView>>,
+    ) -> Result<Self, String> {
+        let workspace = Workspace::create(environment).map_err(|error| explain(&error))?;
+        if let Some(files) = &files {
+            files
+                .configure(environment)
+                .map_err(|error| explain(&error))?;
+        }
+        Ok(Self { workspace, files })
+    }
+
+    pub(super) fn spawn(
+        &self,
+        command: &str,
+        environment: &Environment,
+    ) -> Result<Process, String> {
+        let words = split(command).map_err(|error| explain(&error))?;
+        let private = self.files.as_ref().map(|it| it.command(&words)).transpose();
+        match private.map_err(|error| explain(&error))?.flatten() {
+            Some(command) => Process::spawn(command, environment, &self.workspace),
+            None => Process::start(&words, environment, &self.workspace),
+        }
         .map_err(|error| explain(&error))
+    }
 }
 
 /// Runs a command. An error says how it ended, with the errors in its output.
 pub(super) async fn run(
     command: &str,
     environment: &Environment,
-    workspace: &Workspace,
+    launcher: &Launcher,
     limit: Time,
 ) -> Result<(), String> {
-    let process =
-        spawn(command, environment, workspace).map_err(|why| format!("did not start: {why}"))?;
+    let process = launcher
+        .spawn(command, environment)
+        .map_err(|why| format!("did not start: {why}"))?;
     run_to_end(process, environment, limit.duration(), MAX_ERROR_LINES).await
 }
 

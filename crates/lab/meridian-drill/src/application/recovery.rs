@@ -4,7 +4,7 @@ use meridian_report::Verdict;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-use crate::{html::time, stalls::Stall, targets::AFTERMATH_MS, timeline::FaultWindow};
+use crate::{stalls::Stall, targets::AFTERMATH_MS, timeline::FaultWindow, wording::time};
 
 /// After a failure, probes must succeed for this long.
 const MIN_STABLE_MS: u64 = 5_000;

@@ -1,7 +1,7 @@
 //! The figures and checks of the application, computed from its probes.
 
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Finding,
@@ -14,8 +14,8 @@ use crate::{
     checks::Checks,
     definition::{Targets, Time},
     figures::{Measure, Phase, Unit},
-    html::time,
     stalls::Stall,
+    wording::time,
 };
 
 /// Further kinds of errors are counted, but not listed.
@@ -25,9 +25,6 @@ const MAX_ERROR_KINDS: usize = 20;
 pub const APP_ERRORS: &str = "app errors";
 /// The name of the application's longest time without a success.
 pub const APP_RTO: &str = "app RTO";
-
-/// The error of a restart that did not reach the service.
-pub(super) const STILL_SERVING: &str = "the probe still succeeded after the command was stopped";
 
 /// One `restart-app` step.
 #[derive(Debug, Clone, Serialize)]
@@ -41,6 +38,32 @@ pub struct RestartAttempt {
     pub error: Option<String>,
     /// How the old process had ended, if it did so by itself.
     pub had_ended: Option<String>,
+    /// Whether a probe succeeded although the command was stopped, so that nothing was restarted.
+    #[serde(default)]
+    pub outlived_command: bool,
+}
+
+/// The application after the lost Regions have returned.
+#[derive(Debug, Clone, Default, Serialize)]
+#[cfg_attr(test, derive(serde::Deserialize))]
+pub struct RegionReturn {
+    /// When the drill began to look.
+    pub from_ms: u64,
+    /// Whether it was serving then.
+    pub serves: bool,
+    /// The restart that lets it choose its usual Region again.
+    pub restart: Option<RestartAttempt>,
+    /// The check that followed.
+    pub check: Option<CommandRun>,
+}
+
+/// The median time of a successful probe.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct ProbeLatency {
+    /// Before the first fault.
+    pub before_ms: u64,
+    /// In the steady fault in which it was longest.
+    pub during_ms: u64,
 }
 
 /// A run of the user's check or failover command during a fault.
@@ -96,6 +119,12 @@ pub struct ApplicationReport {
     pub checks: Vec<CommandRun>,
     /// The run of its failover command.
     pub failover: Option<CommandRun>,
+    /// What it did after the outage; absent if no Region was lost and has returned.
+    pub returned: Option<RegionReturn>,
+    /// Absent without successful probes before and during a fault.
+    pub latency: Option<ProbeLatency>,
+    /// The services that it has called.
+    pub services: BTreeSet<String>,
     /// Its requests over time.
     pub requests: Vec<RequestBucket>,
     /// Why one of the user's profiles has the cluster's identity instead of its role.
@@ -221,10 +250,13 @@ impl ApplicationReport {
                 format!("{result} after {}", time(to_ms - from_ms)),
             )
         };
+        let back = self.returned.iter();
         let restarts = self.restarts.iter();
+        let restarts = restarts.chain(back.clone().flat_map(|it| &it.restart));
         let restarts =
             restarts.map(|it| event("restart", "served", it.from_ms, it.to_ms, &it.error));
-        let checks = self.checks.iter().map(|it| ("check", it));
+        let checks = self.checks.iter().chain(back.flat_map(|it| &it.check));
+        let checks = checks.map(|it| ("check", it));
         let commands = checks.chain(self.failover.iter().map(|it| ("failover", it)));
         let commands =
             commands.map(|(what, it)| event(what, "succeeded", it.from_ms, it.to_ms, &it.error));

@@ -206,10 +206,26 @@ pub(super) fn loss_at(losses: &[RegionLoss], at_ms: u64) -> Option<&RegionLoss> 
     losses.iter().find(|it| it.contains(at_ms))
 }
 
-/// Whether a request uses a key or fetches credentials.
+/// Whether a request uses a key, fetches credentials, or reads or writes the application's data.
 pub(super) fn is_essential(target: &RequestTarget) -> bool {
-    uses_key(&target.operation)
-        || target.service == "sts" && target.operation != "GetCallerIdentity"
+    const TELEMETRY: [&str; 3] = ["logs", "monitoring", "xray"];
+    const QUERIES: [&str; 3] = ["Describe", "Head", "List"];
+    match target.is_emulated() {
+        true => {
+            !TELEMETRY.contains(&target.service.as_str())
+                && !QUERIES.iter().any(|it| target.operation.starts_with(it))
+        }
+        false => {
+            uses_key(&target.operation)
+                || target.service == "sts" && target.operation != "GetCallerIdentity"
+        }
+    }
+}
+
+/// Whether an emulated service responds with stored data.
+pub(super) fn returns_data(target: &RequestTarget) -> bool {
+    let reads = ["Get", "BatchGet", "TransactGet", "Query", "Scan", "Execute"];
+    reads.iter().any(|it| target.operation.starts_with(it))
 }
 
 /// Returns a phrase such as "Encrypt with alias/orders in us-east-1".
@@ -221,6 +237,9 @@ pub(super) fn describe(target: &RequestTarget) -> String {
         key,
     } = target;
     match key {
+        Some(name) if target.is_emulated() => {
+            format!("{service}:{operation} of {name} in {region}")
+        }
         Some(key) => format!("{operation} with {key} in {region}"),
         None => format!("{service}:{operation} in {region}"),
     }

@@ -271,7 +271,17 @@ impl GatewayEvidence {
         for (purpose, requests) in failed {
             let served = served_keys.remove(purpose).unwrap_or_default();
             // A key may have another name in the other Region, so only their numbers compare.
-            if BTreeSet::from_iter(requests.iter().map(|it| it.key_name())).len() <= served.len() {
+            let mut needed = BTreeSet::from_iter(requests.iter().map(|it| it.key_name()));
+            // KMS often fails first, so that a bucket which does fail over sees no failure.
+            let usual = self.requests.of(source).filter(|it| {
+                it.target.is_emulated()
+                    && it.purpose() == purpose
+                    && self.losses.first().is_some_and(|loss| {
+                        it.at_ms < loss.from_ms && loss.lost.contains(&it.target.region)
+                    })
+            });
+            needed.extend(usual.map(|it| it.key_name()));
+            if needed.len() <= served.len() {
                 continue;
             }
             for request in requests
@@ -320,6 +330,7 @@ impl UnmetRequest {
 pub(super) fn claim_of(target: &RequestTarget) -> Claim {
     match target.operation.as_str() {
         _ if target.service == "sts" => Claim::Permissions,
+        _ if target.is_emulated() => Claim::Serving,
         "Decrypt" | "Verify" | "VerifyMac" | "Decapsulate" => Claim::EarlierData,
         "DeriveSharedSecret" => Claim::Serving,
         _ => Claim::Writes,

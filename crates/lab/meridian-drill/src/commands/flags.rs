@@ -163,7 +163,8 @@ struct TargetArgs {
     /// cluster, faults are prolonged until it has, or --app-rto has passed.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     app_recovery: Option<bool>,
-    /// Fail if more of your application's ciphertexts are unreadable without a lost Region.
+    /// Fail if more of your application's ciphertexts are unreadable without a lost Region, even
+    /// under the keys of --accept-unreadable.
     #[arg(long, value_name = "N")]
     app_unreadable: Option<u64>,
 }
@@ -259,6 +260,7 @@ impl RunFlags {
             // A service that started in a survivor would never miss what it needs at home.
             definition.application.region = self.lost.clone();
         }
+        let fault_ends = definition.steps().filter(|it| it.step.ends_fault()).count() as u64;
         let plan = &definition.application;
         let targets = &mut definition.targets;
         plan.check()?;
@@ -279,7 +281,9 @@ impl RunFlags {
         if self.on.is_some() && (definition.aws_rules || targets.app_unreadable.is_some()) {
             return Err("`aws-rules` and `app-unreadable` need a local cluster".to_owned());
         }
-        if self.shape.regions.len() == 1 && targets.app_unreadable.is_some() {
+        if self.shape.regions.len() == 1
+            && (definition.aws_rules || targets.app_unreadable.is_some())
+        {
             return Err("--regions needs a second Region, to which it can fail over".to_owned());
         }
         if needs_application.contains(&true) && !plan.exists() {
@@ -293,6 +297,18 @@ impl RunFlags {
         }
         if plan.exists() && !has_target {
             targets.app_errors = Some(0);
+        }
+        if let Some(hold) = plan.hold {
+            if self.quick || self.duration.is_some() || self.on.is_some() {
+                return Err("`hold` cannot be used with --quick, --duration or --on".to_owned());
+            }
+            // Each kind of fault may be held.
+            let held_ms = hold.as_ms().saturating_mul(fault_ends + 1);
+            let limit = &mut definition.stop.time_limit;
+            *limit = Time::from_ms(limit.as_ms().saturating_add(held_ms));
+        }
+        if !plan.state.is_empty() && (self.use_running || self.on.is_some()) {
+            return Err("`state` cannot be protected with --use-running or --on".to_owned());
         }
         Ok(())
     }

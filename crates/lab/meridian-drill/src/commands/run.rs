@@ -4,6 +4,7 @@ use clap::error::ErrorKind;
 use kms_admin::confirm::Cost;
 use kms_client::AwsEnvironment;
 use kms_os::{say, system::OsEntropy, verdict::CheckError};
+use meridian_apptest::FileView;
 use meridian_local::{
     control,
     environment::Environment,
@@ -13,6 +14,7 @@ use meridian_local::{
     spec::{ClusterSpec, NODES},
 };
 use meridian_report::{Verdict, remove_reports};
+use meridian_runner::split;
 use std::{
     cell::OnceCell,
     fs,
@@ -27,11 +29,11 @@ use super::{again::again, flags::RunFlags, heal::warn_if_abandoned, programs::ch
 use crate::{
     built_in,
     conditions::Run,
-    definition::Definition,
+    definition::{Definition, Step},
     engine,
     error::{Error, SetupError},
     failback::Failback,
-    ground::Ground,
+    ground::{Ground, LocalGround},
     history, html,
     interrupt::interrupts,
     junit,
@@ -145,7 +147,7 @@ impl Runner<'_> {
         match self.args.json {
             true => say!("{}", to_json(&report)?),
             // The error is printed at the end, and the summary would only repeat it.
-            false if report.steps.is_empty() && report.outcome == Verdict::Failed => {}
+            false if report.steps.is_empty() && report.verdict == RunStatus::Failed => {}
             false => say!(
                 "\n{}Report:  {}",
                 report.summary(self.args.wanted.paint(&stdout())),
@@ -272,7 +274,7 @@ impl Runner<'_> {
 
     /// A cluster in which something did not hold is worth a look.
     fn keeps(&self, report: &Report) -> bool {
-        self.args.keep || report.verdict == RunStatus::Failed
+        self.args.keep || matches!(report.verdict, RunStatus::Failed | RunStatus::Inconclusive)
     }
 
     async fn open(&self, store: &RunDir, observer: &Observer) -> Result<Ground, Error> {
@@ -282,6 +284,15 @@ impl Runner<'_> {
                 false => Err(SetupError::NotServing.into()),
             };
         }
+        let local = |environment, files| {
+            let outputs = store.path().join("files");
+            Ground::Local(Box::new(LocalGround {
+                environment,
+                files,
+                outputs,
+                report_dir: self.args.report_dir.clone(),
+            }))
+        };
         let dir = self.args.data_dir.clone();
         if self.args.use_running {
             let dir = DataDir::new(&dir.unwrap_or_else(|| ".meridian/local".into()))?;
@@ -303,7 +314,7 @@ impl Runner<'_> {
             let failback = Failback::new(environment.dir.clone(), environment.cluster());
             failback.note_primaries().await;
             self.running.get_or_init(|| (undo, failback));
-            return Ok(Ground::Local(Box::new(environment)));
+            return Ok(local(environment, None));
         }
         // A cluster of its own: as the flags say, then the definition, then the default.
         let dir = dir.filter(|dir| !self.args.fresh && !is_selected_cluster(dir));
@@ -333,7 +344,46 @@ impl Runner<'_> {
             .with_heartbeat("starting the cluster", starting)
             .await?;
         observer.event("every Region serves");
-        Ok(Ground::Local(Box::new(environment)))
+        match self.protect_files(store.of_drill(), observer).await {
+            Ok(files) => Ok(local(environment, files)),
+            Err(error) => environment
+                .close(false)
+                .await
+                .map_err(Error::from)
+                .and(Err(error)),
+        }
+    }
+
+    /// The keys of the drill's own cluster end with it, so no real file may come to need them.
+    async fn protect_files(
+        &self,
+        own: &Path,
+        observer: &Observer,
+    ) -> Result<Option<Arc<FileView>>, Error> {
+        let plan = &self.definition.application;
+        let runbook = self.definition.steps().filter_map(|it| match it.step {
+            Step::Run(run) => Some(&run.command),
+            _ => None,
+        });
+        let runbook = Vec::from_iter(runbook);
+        let commands = plan
+            .commands()
+            .map(|it| it.1)
+            .chain(runbook.iter().copied());
+        let words = Vec::from_iter(commands.flat_map(|it| split(it).unwrap_or_default()));
+        if words.is_empty() {
+            return Ok(None);
+        }
+        let in_place = [
+            (plan.in_place, "--in-place"),
+            (plan.restart.is_some(), "--restart"),
+            (!runbook.is_empty(), "the `run` steps"),
+        ];
+        let in_place = in_place.into_iter().find(|it| it.0).map(|it| it.1);
+        let files = FileView::create(&words, &plan.state, own, in_place).await;
+        let files = files.map_err(|error| SetupError::Application(error.to_string()))?;
+        observer.event(files.description().to_owned());
+        Ok(Some(Arc::new(files)))
     }
 
     /// Runs the experiment once and writes everything down.
@@ -373,7 +423,7 @@ impl Runner<'_> {
         let report = Report::not_begun(self.definition, &run, observer, &failure);
         self.write(store, &report)?;
         // The exit code must agree with the report.
-        let failure = match report.outcome {
+        let failure = match report.outcome() {
             _ if failure.is_interrupt() => Error::Interrupted,
             Verdict::Inconclusive => Error::Local(CheckError::Skipped(failure.explain()).into()),
             Verdict::Passed | Verdict::Failed => failure,
@@ -425,9 +475,7 @@ fn verdict(report: &Report) -> Result<(), Error> {
     match (report.verdict, failed.count()) {
         (RunStatus::Passed, _) => Ok(()),
         (RunStatus::Interrupted, 0) => Err(Error::Interrupted),
-        (RunStatus::Failed, _) if report.outcome == Verdict::Inconclusive => {
-            Err(Error::Inconclusive(report.failed().count()))
-        }
+        (RunStatus::Inconclusive, _) => Err(Error::Inconclusive(report.failed().count())),
         (RunStatus::Failed | RunStatus::Interrupted, failed) => Err(Error::ChecksFailed(failed)),
     }
 }

@@ -38,7 +38,8 @@ pub struct ApplicationPlan {
     /// Switch to a standby with this command, once, in the first fault. It counts towards the RTO.
     #[arg(long, value_name = "COMMAND")]
     pub failover: Option<String>,
-    /// Fail if a claim about the application is refuted, and be inconclusive if one is not checked.
+    /// Be inconclusive if a claim about the application is not checked. A local drill that loses a
+    /// Region always is.
     #[arg(long)]
     #[serde(default)]
     pub prove: bool,
@@ -46,6 +47,23 @@ pub struct ApplicationPlan {
     #[arg(long, value_name = "CLAIM", value_delimiter = ',', ignore_case = true)]
     #[serde(default)]
     pub waive: Vec<Claim>,
+    /// Accept that the data of this key, by its alias or id, is unreadable in another Region. May
+    /// be repeated.
+    #[arg(long, value_name = "KEY")]
+    #[serde(default)]
+    pub accept_unreadable: Vec<String>,
+    /// For how long a lost Region may stay away until the application's caches and session have
+    /// expired [default: 90s].
+    #[arg(long, value_name = "TIME")]
+    pub hold: Option<Time>,
+    /// Also protect this directory from the application's commands. May be repeated.
+    #[arg(long, value_name = "DIR")]
+    #[serde(default)]
+    pub state: Vec<PathBuf>,
+    /// Let the application's commands change your real files. The cluster's keys are then kept.
+    #[arg(long)]
+    #[serde(default)]
+    pub in_place: bool,
     /// Write what the verdict depends on to this file, for the tests of the judge.
     #[arg(long, value_name = "FILE", hide = true)]
     #[serde(skip)]
@@ -95,6 +113,10 @@ impl ApplicationPlan {
             failover: flags.failover.or(self.failover),
             prove: flags.prove || self.prove,
             waive: [self.waive, flags.waive].concat(),
+            accept_unreadable: [self.accept_unreadable, flags.accept_unreadable].concat(),
+            hold: flags.hold.or(self.hold),
+            state: [self.state, flags.state].concat(),
+            in_place: flags.in_place || self.in_place,
             save_evidence: flags.save_evidence,
             command: flags.command.or(self.command),
             region: flags.region,

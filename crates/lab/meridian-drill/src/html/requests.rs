@@ -42,7 +42,7 @@ pub(super) fn chart(report: &Report, buckets: &[RequestBucket]) -> Markup {
         p.legend {
             @for (result, colour) in RESULTS { (swatch(&format!("background:{colour}"), &result.replace('-', " "))) }
             (swatch("background:var(--fault);opacity:.2", "fault active"))
-            span { "the highest bar is " (total(highest)) " in " (super::time(highest.to_ms - highest.from_ms)) }
+            span { "the highest bar is " (total(highest)) " in " (crate::wording::time(highest.to_ms - highest.from_ms)) }
         }
         div.wide {
             svg.requests viewBox={ "0 0 " (super::scale::WIDTH) " " (bottom + 18.0) } role="img"

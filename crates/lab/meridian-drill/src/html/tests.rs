@@ -85,7 +85,6 @@ pub(crate) fn report() -> Report {
         ],
         passed: false,
         verdict: crate::verdict::RunStatus::Failed,
-        outcome: meridian_report::Verdict::Failed,
         not_judged: Vec::new(),
         not_judged_because: BTreeMap::new(),
         unmet_requests: Vec::new(),

@@ -7,10 +7,11 @@ use crate::{
     html::{
         px,
         scale::{LEFT, Scale, WIDTH},
-        swatch, time,
+        swatch,
     },
     recovery::{Disturbance, NOTABLE_MS, Standstill},
     report::{Report, StepOutcome},
+    wording::time,
 };
 
 const ROW: f64 = 24.0;

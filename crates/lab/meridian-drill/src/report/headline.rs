@@ -48,7 +48,7 @@ impl Report {
                 self.targets(),
                 self.scope()
             ),
-            RunStatus::Failed if self.outcome == Verdict::Inconclusive => format!(
+            RunStatus::Inconclusive => format!(
                 "{held} of {all} checks passed, and the others could not be judged. {}{}",
                 self.targets(),
                 self.scope()
@@ -112,7 +112,16 @@ impl Report {
             ("Targets reached: ", names(true)),
             ("No target was set for ", open),
         ];
-        let said = sentences.into_iter().filter(|(_, names)| !names.is_empty());
+        // Beside an application, Meridian's own figures matter only if they explain a failure.
+        let count = if self.application.is_some() {
+            1
+        } else {
+            sentences.len()
+        };
+        let said = sentences
+            .into_iter()
+            .take(count)
+            .filter(|(_, names)| !names.is_empty());
         let mut said: Vec<String> = said
             .map(|(about, names)| format!("{about}{names}."))
             .collect();

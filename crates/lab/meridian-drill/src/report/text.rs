@@ -8,7 +8,7 @@ use meridian_report::{
 use std::fmt::Write;
 
 use crate::{
-    figures::{FAILED_CALLS, Measure, Phase, RPO},
+    figures::{Measure, Phase},
     glossary::GLOSSARY,
     recovery::{Disturbance, Kind},
     report::Report,
@@ -55,7 +55,7 @@ impl Report {
     /// What is left to say to whoever saw the events pass by, on one screen: the verdict, the
     /// figures, and of the checks those that failed.
     pub fn summary(&self, paint: Paint) -> String {
-        let word = colour(self.outcome).paint(paint, self.word());
+        let word = colour(self.outcome()).paint(paint, self.word());
         let length = self.end_ms as f64 / 1_000.0;
         let mut text = format!(
             "{word}  {}, {length:.1} s{}\n",
@@ -64,9 +64,11 @@ impl Report {
         );
         self.write_headline(&mut text, paint);
         self.write_application(&mut text, paint);
-        match self.own_figures_in_one_line() {
-            Some(line) => drop(writeln!(text, "\n{line}")),
-            None => self.write_figures(&mut text, paint),
+        // Beside an application, Meridian's own figures matter only if one of them has failed.
+        let mut own = self.measures.iter().filter(|it| !it.is_of_application());
+        let is_cut_short = self.verdict == RunStatus::Interrupted;
+        if self.application.is_none() || is_cut_short || own.any(|it| it.reached == Some(false)) {
+            self.write_figures(&mut text, paint);
         }
         if !self.passed {
             let _ = writeln!(text);
@@ -158,7 +160,7 @@ impl Report {
     fn write_headline(&self, text: &mut String, paint: Paint) {
         for claim in self.claims() {
             let label = format!("  {:<14}", claim.claim.name());
-            let state = format!("{:<13}", claim.word());
+            let state = format!("{:<16}", claim.word());
             let indent = " ".repeat(label.len() + state.len());
             let evidence = brief(&format!("{indent}{}", claim.evidence), &indent);
             let state = colour(claim.verdict()).paint(paint, &state);
@@ -182,7 +184,7 @@ impl Report {
         };
         for finding in &application.findings {
             let cause = brief(
-                &format!("Cause: {}: {}", finding.title(), finding.detail),
+                &format!("Cause: {}: {}", finding.cause, finding.detail),
                 "  ",
             );
             let fix = wrapped(&format!("Fix: {}", finding.fix), "  ");
@@ -205,26 +207,6 @@ impl Report {
         for measure in self.measures.iter().filter(|it| it.is_of_application()) {
             let _ = writeln!(text, "{}", row(measure, self.verdict, paint));
         }
-    }
-
-    /// Beside an application, Meridian's own figures matter only if one of them has failed.
-    fn own_figures_in_one_line(&self) -> Option<String> {
-        let own = Vec::from_iter(self.measures.iter().filter(|it| !it.is_of_application()));
-        let is_fine = !own.is_empty() && own.iter().all(|it| it.reached != Some(false));
-        // After a signal, some figures are unknown.
-        (self.application.is_some() && is_fine && self.verdict != RunStatus::Interrupted).then(
-            || {
-                let names = own
-                    .iter()
-                    .filter(|it| it.name == RPO || it.name == FAILED_CALLS);
-                let figures =
-                    names.map(|it| format!("{} {}", it.name, it.value_in_words(self.verdict)));
-                format!(
-                    "Meridian itself: {}; more in the report.",
-                    Vec::from_iter(figures).join(", ")
-                )
-            },
-        )
     }
 
     fn write_figures(&self, text: &mut String, paint: Paint) {

@@ -1,13 +1,16 @@
 //! The user's application among the steps: its restart, the wait for its recovery, and its verdict.
 
+use meridian_local::{control, protocol::Request};
 use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::{
     application::{APP_RTO, Claim, RecordedRun, judge},
+    checks::Check,
     context::Context,
     definition::RestartApp,
     error::Error,
+    ground::Ground,
     timeline::FaultWindow,
 };
 
@@ -15,6 +18,13 @@ const POLL: Duration = Duration::from_millis(50);
 
 impl Context<'_> {
     pub(super) async fn restart_app(&mut self, step: &RestartApp) -> Result<(), Error> {
+        if self
+            .application
+            .as_ref()
+            .is_some_and(|it| it.restart_obstacle().is_none())
+        {
+            self.hold_outage().await?;
+        }
         let is_during_fault = self.faults.any();
         let why = match self
             .application
@@ -51,25 +61,28 @@ impl Context<'_> {
         has_restart_step: bool,
     ) -> Result<(), Error> {
         self.prolong_faults().await?;
+        self.hold_outage().await?;
         let active = self.faults.windows().iter().filter(|it| it.to_ms.is_none());
         let since_ms = active.clone().map(|it| it.from_ms).max();
         let Some(since_ms) = since_ms.filter(|_| active.clone().all(FaultWindow::is_steady)) else {
             return Ok(());
         };
         let plan = &self.application_plan;
-        let must_start =
-            plan.prove && plan.command.is_some() && !plan.waive.contains(&Claim::Starts);
+        let must_start = (plan.prove || self.is_in_loss())
+            && plan.command.is_some()
+            && !plan.waive.contains(&Claim::Starts);
         let has_check = plan.check.is_some();
         let restarts = !has_restart_step && (plan.restart.is_some() || must_start);
         if restarts {
             self.restart_app(&RestartApp { within: None }).await?;
         }
+        let may_prolong = self.may_prolong();
         if let Some(application) = &mut self.application {
             let rto = self.targets.app_rto;
             // A restarted application begins its failover anew.
             let since_ms = since_ms.max(application.restarted_ms());
             let deadline_ms = rto
-                .filter(|_| self.may_prolong)
+                .filter(|_| may_prolong)
                 .map_or(0, |it| since_ms + it.as_ms());
             application.check(rto, deadline_ms).await;
         }
@@ -81,10 +94,85 @@ impl Context<'_> {
         Ok(())
     }
 
+    fn is_in_loss(&self) -> bool {
+        self.collector
+            .as_ref()
+            .is_some_and(|it| it.evidence.lock().is_in_loss())
+    }
+
+    /// Whether faults last until the application's recovery can be judged.
+    fn may_prolong(&self) -> bool {
+        !self.has_fixed_timing
+            && self
+                .targets
+                .app_recovery
+                .unwrap_or_else(|| self.is_in_loss())
+    }
+
+    /// Keeps a Region away until the application has had to use another.
+    async fn hold_outage(&mut self) -> Result<(), Error> {
+        let is_needed = |context: &Self| {
+            let application = context
+                .application
+                .as_ref()
+                .filter(|_| !context.has_fixed_timing);
+            application.is_some_and(|it| {
+                it.needs_longer_outage(context.faults.windows(), context.targets.app_rto)
+            })
+        };
+        if is_needed(self) {
+            self.observer
+                .event("the outage continues, to outlast the application's caches and session");
+            while is_needed(self) {
+                sleep(POLL).await;
+                self.update_faults(self.observer.now_ms()).await?;
+                self.track_region_outages();
+            }
+            self.prolong_faults().await?;
+        }
+        Ok(())
+    }
+
+    /// An application is not to blame for the lag of S3's replication, and a service's cached key
+    /// would hide which Region it uses.
+    pub(super) async fn settle_services(&mut self) -> Result<(), Error> {
+        let has_services = self.environment.cluster().serving.services.is_some();
+        if has_services && self.application.is_some() && !self.faults.any() {
+            let dir = self.environment.dir()?;
+            if let Err(error) = control::request(dir, &Request::AwaitReplication).await {
+                let check =
+                    Check::inconclusive("S3 keeps up with the application", error.explain());
+                self.findings.checks.extend([check]);
+            }
+            control::request(dir, &Request::ClearServiceCaches).await?;
+        }
+        Ok(())
+    }
+
+    /// Examines the application once every fault is healed, if Regions were lost and are back.
+    pub(super) async fn examine_return(&mut self) -> Result<(), Error> {
+        let lost = self
+            .collector
+            .as_ref()
+            .map(|it| it.evidence.lock().lost_regions());
+        if lost.is_some_and(|it| !it.is_empty() && it.is_disjoint(&self.excluded)) {
+            self.settle_services().await?;
+            if let Some(application) = &mut self.application {
+                application
+                    .examine_return(self.environment, self.targets.app_rto)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Keeps the faults active until the target `app-recovery` can be judged.
     async fn prolong_faults(&mut self) -> Result<(), Error> {
         let needs_more_time = |context: &Self| {
-            let application = context.application.as_ref().filter(|_| context.may_prolong);
+            let application = context
+                .application
+                .as_ref()
+                .filter(|_| context.may_prolong());
             application.is_some_and(|it| {
                 it.needs_more_time(context.faults.windows(), context.targets.app_rto)
             })
@@ -145,6 +233,7 @@ impl Context<'_> {
             stalls: &self.observer.stalls(),
             targets: &self.targets,
             aws_rules: self.aws_rules,
+            is_on_deployment: matches!(self.environment, Ground::Site(_)),
             has_promoted: self.has_tried_promotion || has_moved_keys,
             is_shortened,
             end_ms: self.observer.now_ms(),
@@ -162,31 +251,16 @@ impl Context<'_> {
         findings.not_judged.extend(judgement.not_judged);
         findings.unmet_requests = judgement.unmet;
         let Some(application) = &mut findings.application else {
-            let advice = judgement
-                .findings
-                .iter()
-                .map(|it| format!("{}. {}", it.detail, it.fix));
-            findings.warnings.extend(advice);
-            if self.targets.app_rto.is_some()
-                || self
-                    .targets
-                    .app_unreadable
-                    .or(self.targets.app_errors)
-                    .is_some()
-            {
-                findings
-                    .not_judged
-                    .insert("app recovery".to_owned(), "there is no application");
-            }
             return;
         };
-        application.judge(&mut findings.checks);
         application.summary = judgement.summary.join("\n");
         findings
             .warnings
             .extend(judgement.claims.iter().filter_map(|it| it.warning()));
         application.claims = judgement.claims;
         application.identities = judgement.identities;
+        application.services = judgement.services;
+        application.latency = judgement.latency;
         application.requests = judgement.requests;
         application.findings = judgement.findings;
         application.recovery = judgement.recovery;
@@ -195,10 +269,7 @@ impl Context<'_> {
             .measures
             .iter_mut()
             .find(|it| it.name == APP_RTO && it.reached == Some(true));
-        if let Some(rto) = rto
-            && self.targets.app_recovery == Some(true)
-            && application.needed_fault_to_end()
-        {
+        if let Some(rto) = rto.filter(|_| judgement.is_rto_unearned) {
             rto.reached = None;
             findings
                 .not_judged

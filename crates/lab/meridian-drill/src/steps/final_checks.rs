@@ -59,6 +59,10 @@ impl Context<'_> {
                     .wait_for_recovery(self.environment, self.last_command.is_some())
                     .await;
             }
+            if let Err(error) = self.examine_return().await {
+                let check = Check::inconclusive("claim: return", error.explain());
+                self.findings.checks.extend([check]);
+            }
         }
         // Before the last look at everything, so that nothing comes in behind it.
         let end_ms = self.observer.now_ms();

@@ -238,6 +238,7 @@ pub(crate) fn runs(drill: &str, reports: &[(String, Report)]) -> Page {
 fn outcome(report: &Report) -> &str {
     match report.outcome.as_str() {
         "" if report.passed => "passed",
+        "" if matches!(report.verdict.as_str(), "inconclusive" | "interrupted") => "inconclusive",
         "" => "failed",
         outcome => outcome,
     }
@@ -246,7 +247,7 @@ fn outcome(report: &Report) -> &str {
 fn verdict(report: &Report) -> String {
     match report.checks.iter().filter(|check| !check.held).count() {
         0 => "all checks passed".into(),
-        _ if outcome(report) == "inconclusive" => report.outcome.clone(),
+        _ if outcome(report) == "inconclusive" => "inconclusive".into(),
         1 => "1 check failed".into(),
         failed => format!("{failed} checks failed"),
     }

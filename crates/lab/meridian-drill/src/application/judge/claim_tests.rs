@@ -1,6 +1,7 @@
 //! Simulates every combination of a service's traits in the faults of `aws-outage`. The traits
 //! alone decide which claims are true.
 
+use clap::ValueEnum;
 use kms_failover::Cause;
 use meridian_local::{
     key_use::{CallerId, KeyRequest, KeyUse},
@@ -13,13 +14,14 @@ use super::{
     *,
 };
 use crate::application::{
-    claims::ClaimState::{self, NotChecked, Refuted, Shown},
+    claims::ClaimState::{self, NotApplicable, NotChecked, Refuted, Shown},
     recovery::{Sample, needs_more_time},
-    report::{CommandRun, RestartAttempt},
+    report::{CommandRun, RegionReturn, RestartAttempt},
 };
 
 const RTO_MS: u64 = 10_000;
 const OLD: u64 = 0;
+const OTHER_KEY: &str = "5678abcd-12ab-44cd-96ef-1234567890ab";
 
 /// How it does one kind of job.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -75,6 +77,8 @@ struct Simulation {
     samples: Vec<Sample>,
     restarts: Vec<RestartAttempt>,
     checks: Vec<CommandRun>,
+    returned: Option<RegionReturn>,
+    accepted: Vec<String>,
     faults: Vec<FaultWindow>,
     home: Home,
     now_ms: u64,
@@ -121,19 +125,25 @@ impl Service {
             (Claim::Writes, _) | (Claim::Serving, Probed::Writes) => writes,
             (Claim::EarlierData, _) | (Claim::Serving, Probed::Reads) => reads,
             (Claim::Serving, Probed::Nothing) => writes && reads,
-            (Claim::Starts | Claim::Permissions, _) => true,
+            (Claim::Starts | Claim::Permissions | Claim::Return, _) => true,
         }
     }
 }
 
 impl Simulation {
     fn run(service: Service) -> Self {
+        Self::lasting(service, 7)
+    }
+
+    fn lasting(service: Service, seconds: u64) -> Self {
         let mut it = Self {
             service,
             evidence: GatewayEvidence::default(),
             samples: Vec::new(),
             restarts: Vec::new(),
             checks: Vec::new(),
+            returned: None,
+            accepted: Vec::new(),
             faults: Vec::new(),
             home: Home::Up,
             now_ms: 1,
@@ -148,9 +158,15 @@ impl Simulation {
             (Home::Silent, false),
             (Home::Errors, true),
         ] {
-            it.fault(home, flaps);
+            it.fault(home, flaps, seconds);
             it.work(1_000);
         }
+        it.returned = Some(RegionReturn {
+            from_ms: it.now_ms,
+            serves: true,
+            ..RegionReturn::default()
+        });
+        it.work(1);
         let name = if service.is_root {
             "iam::0:root"
         } else {
@@ -162,7 +178,7 @@ impl Simulation {
         it
     }
 
-    fn fault(&mut self, home: Home, flaps: bool) {
+    fn fault(&mut self, home: Home, flaps: bool, seconds: u64) {
         let record = serde_json::json!({
             "id": 1, "seed": 0, "kind": "call", "fault": "silence", "moment": "before", "hits": 9,
             "share_ppm": 1_000_000, "description": "", "active": false, "lasted_ms": 0, "age_ms": 0,
@@ -175,7 +191,7 @@ impl Simulation {
             fault: serde_json::from_value(record).unwrap(),
         });
         self.set_lost(&[HOME]);
-        for second in 0..7 {
+        for second in 0..seconds {
             self.home = if flaps && second % 4 > 1 {
                 Home::Up
             } else {
@@ -194,6 +210,7 @@ impl Simulation {
                 to_ms,
                 error: None,
                 had_ended: None,
+                outlived_command: false,
             });
             self.now_ms += 200;
             self.check();
@@ -318,27 +335,36 @@ impl Simulation {
         });
         if let Some(item) = self.evidence.data.items.last_mut() {
             item.at_home.get_or_insert(Decryption::Succeeded(data));
-            item.elsewhere.entry(SPARE.parse().unwrap()).or_default();
+            for region in [HOME, SPARE] {
+                item.elsewhere.entry(region.parse().unwrap()).or_default();
+            }
         }
         self.requests += 1;
         self.now_ms += 10;
         is_ok
     }
 
+    /// Without `prove`, every claim is waived, so that only what is refuted decides.
     fn judge(&self, prove: bool, waive: &[Claim]) -> Judgement {
+        let waive = if prove {
+            waive
+        } else {
+            Claim::value_variants()
+        };
         let given = |is_given: bool| is_given.then(String::new);
         judge(&RecordedRun {
             plan: &ApplicationPlan {
                 probe: given(self.service.probed != Probed::Nothing),
                 check: given(self.service.check != UserCheck::Absent),
                 command: given(true),
-                prove,
                 waive: waive.into(),
+                accept_unreadable: self.accepted.clone(),
                 ..ApplicationPlan::default()
             },
             application: Some(&ApplicationReport {
                 restarts: self.restarts.clone(),
                 checks: self.checks.clone(),
+                returned: self.returned.clone(),
                 ..ApplicationReport::new("", &self.samples, 0, self.now_ms)
             }),
             evidence: Ok(&self.evidence),
@@ -347,10 +373,10 @@ impl Simulation {
             targets: &Targets {
                 app_rto: Some(Time::from_ms(RTO_MS)),
                 app_recovery: Some(true),
-                app_unreadable: Some(0),
                 ..Targets::default()
             },
             aws_rules: true,
+            is_on_deployment: false,
             has_promoted: false,
             is_shortened: false,
             end_ms: self.now_ms,
@@ -370,7 +396,7 @@ fn key_use(region: &str, operation: &str, data: u64) -> KeyUse {
     let key = format!("arn:aws:kms:{region}:000000000000:key/mrk-1234abcd12ab44cd96ef1234567890ab");
     KeyUse {
         key: key.parse().unwrap(),
-        alias: None,
+        alias: Some("alias/a".into()),
         caller: CallerId::default(),
         ciphertext: (!operation.contains("Mac")).then(|| data.to_string()),
         is_presented: is_read,
@@ -536,16 +562,262 @@ fn both_of_two_defects_are_named() {
 }
 
 #[test]
-fn a_ciphertext_that_only_the_setup_touched_leaves_the_claim_unchecked() {
+fn a_record_that_the_check_does_not_read_refutes_unless_its_key_is_accepted() {
+    for is_of_setup in [false, true] {
+        let mut run = Simulation::run(correct());
+        let item = &mut run.evidence.data.items[1];
+        item.seen_ms = item.seen_ms.filter(|_| !is_of_setup);
+        item.used.key = format!("arn:aws:kms:{HOME}:000000000000:key/{OTHER_KEY}")
+            .parse()
+            .unwrap();
+        run.make_unreadable(1);
+        let judgement = run.judge(true, &[Claim::EarlierData]);
+        assert_eq!(state(&judgement, Claim::EarlierData), Refuted);
+        assert_eq!(
+            (outcome(&judgement), judgement.findings[0].cause),
+            (Failed, "no-replica")
+        );
+        run.accepted = vec!["alias/misspelt".into()];
+        let judgement = run.judge(true, &[]);
+        assert!(outcome(&judgement) == Failed && judgement.warnings[0].contains("alias/misspelt"));
+        run.accepted = vec![format!("arn:aws:kms:{HOME}:111122223333:key/{OTHER_KEY}")];
+        assert_eq!(outcome(&run.judge(true, &[])), Passed);
+    }
+}
+
+#[test]
+fn a_survivor_that_serves_only_the_check_or_a_restarted_service_shows_no_serving() {
     let mut run = Simulation::run(correct());
-    run.evidence.data.items[1].seen_ms = None;
-    run.make_unreadable(1);
-    let judgement = run.judge(false, &[]);
+    let from_ms = run.faults[0].from_ms;
+    let restart = run.restarts[0].clone();
+    run.restarts[0].from_ms = from_ms + 1;
+    let serving = run.judge(true, &[]).claims[0].clone();
+    assert!(serving.state == NotChecked && serving.evidence.contains("from a cache"));
+    assert_eq!(outcome(&run.judge(true, &[])), Inconclusive);
+    assert_eq!(outcome(&run.judge(true, &[Claim::Serving])), Passed);
+    run.restarts[0] = restart;
+    assert_eq!(state(&run.judge(true, &[]), Claim::Serving), Shown);
+    run.checks[0].from_ms = from_ms;
+    assert_eq!(state(&run.judge(true, &[]), Claim::Serving), NotChecked);
+}
+
+#[test]
+fn a_session_must_be_renewed_in_a_survivor_before_the_drill_restarts_the_service() {
+    // Each entry is the Region of a renewal, and its time relative to the restart.
+    for (renewals, expected) in [
+        (&[][..], NotChecked),
+        (&[(SPARE, 50)], NotChecked),
+        (&[(HOME, -1_000)], NotChecked),
+        (&[(HOME, -11_000), (SPARE, 50)], Refuted),
+        (&[(HOME, -11_000), (SPARE, -1_000)], Shown),
+    ] {
+        let mut run = Simulation::lasting(correct(), 12);
+        let restart_ms = run.restarts[0].from_ms;
+        let first = (HOME, 2_000, RequestResult::Succeeded);
+        let later = renewals.iter().map(|(region, offset_ms)| {
+            let result = if *region == HOME {
+                unavailable()
+            } else {
+                RequestResult::Succeeded
+            };
+            (
+                *region,
+                restart_ms.saturating_add_signed(*offset_ms),
+                result,
+            )
+        });
+        // It could get a session there, as at each start.
+        let at_start = (SPARE, run.restarts[1].from_ms, RequestResult::Succeeded);
+        for (region, at_ms, result) in [first, at_start].into_iter().chain(later) {
+            run.evidence.add(RecordedRequest {
+                at_ms,
+                is_short_session: true,
+                ..request("sts:AssumeRole", region, result)
+            });
+        }
+        let judgement = run.judge(true, &[]);
+        assert_eq!(
+            state(&judgement, Claim::Permissions),
+            expected,
+            "{renewals:?}"
+        );
+        let causes = Vec::from_iter(judgement.findings.iter().map(|it| it.cause));
+        assert_eq!(causes == ["sts-dependency"], expected == Refuted);
+    }
+}
+
+#[test]
+fn meridians_own_administrator_shows_no_permissions() {
+    let mut run = Simulation::run(correct());
+    run.evidence.identities.arns = ["arn:aws:iam::0:user/meridian".to_owned()].into();
+    assert_eq!(state(&run.judge(true, &[]), Claim::Permissions), NotChecked);
+}
+
+#[test]
+fn what_the_returned_region_cannot_read_refutes_the_return_unless_the_service_reads_it() {
+    let stale = || {
+        let mut run = Simulation::run(correct());
+        let mut items = run.evidence.data.items.iter_mut().enumerate();
+        let (at, item) = items
+            .find(|it| it.1.used.key.region.as_str() == SPARE)
+            .unwrap();
+        item.used.key = format!("arn:aws:kms:{SPARE}:000000000000:key/{OTHER_KEY}")
+            .parse()
+            .unwrap();
+        let obstacle = Obstacle::new(Cause::SingleRegionKey, String::new());
+        item.elsewhere.insert(HOME.parse().unwrap(), vec![obstacle]);
+        (run, at)
+    };
+    let (mut run, at) = stale();
+    let judgement = run.judge(true, &[Claim::Return]);
+    assert_eq!(state(&judgement, Claim::Return), Refuted);
     assert_eq!(
-        (outcome(&judgement), state(&judgement, Claim::EarlierData)),
-        (Passed, NotChecked)
+        (outcome(&judgement), judgement.findings[0].cause),
+        (Failed, "alias")
     );
-    assert!(judgement.warnings[0].contains("1 ciphertext that only the setup"));
+
+    let used = run.evidence.data.items[at].used.clone();
+    run.evidence.history.add_use(&used, run.now_ms, Some(at));
+    assert_eq!(state(&run.judge(true, &[]), Claim::Return), Shown);
+
+    let (mut run, at) = stale();
+    run.evidence.data.items[at].elsewhere.clear();
+    assert_eq!(state(&run.judge(true, &[]), Claim::Return), NotChecked);
+}
+
+#[test]
+fn the_return_needs_a_service_that_serves_and_a_check_that_succeeds() {
+    let failed = CommandRun {
+        from_ms: 0,
+        to_ms: 1,
+        failures: 1,
+        error: Some(String::new()),
+    };
+    let serving = RegionReturn {
+        serves: true,
+        ..RegionReturn::default()
+    };
+    for (returned, expected) in [
+        (None, NotChecked),
+        (Some(RegionReturn::default()), Refuted),
+        (
+            Some(RegionReturn {
+                check: Some(failed),
+                ..serving.clone()
+            }),
+            Refuted,
+        ),
+        (Some(serving), Shown),
+    ] {
+        let run = Simulation {
+            returned,
+            ..Simulation::run(correct())
+        };
+        assert_eq!(state(&run.judge(true, &[]), Claim::Return), expected);
+    }
+}
+
+#[test]
+fn a_bucket_that_does_not_replicate_back_refutes_the_return_unless_the_service_reads_it() {
+    for (copied_to, later_region, expected) in [
+        (None, HOME, Refuted),
+        (None, SPARE, Shown),
+        (Some(HOME), HOME, Shown),
+    ] {
+        let mut run = Simulation::run(correct());
+        let of_bucket = |operation, region: &str, at_ms| {
+            let mut sent = request(operation, region, RequestResult::Succeeded);
+            (sent.at_ms, sent.target.key) = (at_ms, Some(region.to_owned()));
+            sent
+        };
+        run.evidence.add(RecordedRequest {
+            copied_to: Some(copied_to.iter().map(|it| it.parse().unwrap()).collect()),
+            ..of_bucket("s3:PutObject", SPARE, run.faults[0].from_ms + 10)
+        });
+        for region in [HOME, later_region] {
+            run.evidence
+                .add(of_bucket("s3:GetObject", region, run.now_ms));
+        }
+        let judgement = run.judge(true, &[]);
+        assert_eq!(state(&judgement, Claim::Return), expected);
+        let causes = Vec::from_iter(judgement.findings.iter().map(|it| it.cause));
+        assert_eq!(causes == ["one-way-replication"], expected == Refuted);
+    }
+}
+
+#[test]
+fn a_bucket_that_stays_at_home_does_not_hide_behind_one_that_fails_over() {
+    let mut run = Simulation::run(correct());
+    let during_ms = run.faults[0].from_ms + 10;
+    for (bucket, region, at_ms, result) in [
+        ("orders-east", HOME, 2_000, RequestResult::Succeeded),
+        ("orders-west", SPARE, during_ms, RequestResult::Succeeded),
+        ("audit", HOME, during_ms, unavailable()),
+    ] {
+        let mut sent = request("s3:PutObject", region, result);
+        (sent.at_ms, sent.target.key) = (at_ms, Some(bucket.into()));
+        run.evidence.add(sent);
+    }
+    let serving = &run.judge(true, &[]).claims[0];
+    assert!(serving.state == NotChecked && serving.evidence.contains("of audit"));
+}
+
+#[test]
+fn a_reader_has_no_writes_and_an_unwrapped_key_shows_them() {
+    let service = Service {
+        writes: Habit::Never,
+        probed: Probed::Reads,
+        ..correct()
+    };
+    let mut run = Simulation::run(service);
+    let judgement = run.judge(true, &[]);
+    assert_eq!(
+        (outcome(&judgement), state(&judgement, Claim::Writes)),
+        (Passed, NotApplicable)
+    );
+    // Most of its probes now need no KMS.
+    run.samples = Vec::from_iter(run.samples.iter().flat_map(|it| vec![it.clone(); 3]));
+    let writes = &run.judge(true, &[]).claims[1];
+    assert!(writes.state == Shown && writes.evidence.contains("assumes"));
+}
+
+#[test]
+fn a_job_that_needs_another_service_of_the_lost_region_is_named_with_its_resource() {
+    for (operation, expected) in [
+        ("s3:PutObject", Failed),
+        ("s3:HeadBucket", Passed),
+        ("logs:PutLogEvents", Passed),
+    ] {
+        let mut run = Simulation::run(Service {
+            check: UserCheck::Absent,
+            ..correct()
+        });
+        let mut sent = request(operation, HOME, unavailable());
+        (sent.at_ms, sent.target.key) = (run.faults[0].from_ms + 10, Some("orders".into()));
+        run.evidence.add(sent);
+        let judgement = run.judge(false, &[]);
+        assert_eq!(outcome(&judgement), expected, "{operation}");
+        let named = judgement.findings.iter().map(|it| {
+            (
+                it.cause,
+                it.detail.starts_with("s3:PutObject of orders in us-east-1"),
+            )
+        });
+        assert!(named.eq((expected == Failed).then_some(("service-dependency", true))));
+    }
+}
+
+#[test]
+fn a_failed_check_of_a_signer_names_its_key_and_no_keyring() {
+    let mut run = Simulation::run(correct());
+    run.evidence.data.items[1].used.ciphertext = None;
+    run.make_unreadable(1);
+    run.checks[0].error = Some(String::new());
+    let findings = run.judge(true, &[]).findings;
+    assert_eq!(
+        Vec::from_iter(findings.iter().map(|it| it.cause)),
+        ["no-replica"]
+    );
 }
 
 #[test]
@@ -578,7 +850,7 @@ fn a_web_identity_leaves_the_start_and_the_permissions_unchecked() {
             RequestResult::Succeeded,
         )
     });
-    let judgement = run.judge(false, &[]);
+    let judgement = run.judge(true, &[]);
     assert_eq!(
         claims::in_words(&judgement.claims),
         "not checked: starts, permissions"
@@ -629,7 +901,7 @@ fn the_checks_own_requests_do_not_make_up_for_the_services() {
             ..request("Encrypt", SPARE, RequestResult::Succeeded)
         });
     }
-    assert_eq!(state(&run.judge(false, &[]), Claim::Writes), NotChecked);
+    assert_eq!(state(&run.judge(false, &[]), Claim::Writes), NotApplicable);
 }
 
 #[test]
@@ -680,7 +952,7 @@ fn the_global_sts_endpoint_leaves_the_start_of_a_role_unchecked() {
         ..request("sts:AssumeRole", SPARE, RequestResult::Succeeded)
     });
     assert_eq!(
-        claims::in_words(&run.judge(false, &[]).claims),
+        claims::in_words(&run.judge(true, &[]).claims),
         "not checked: starts, permissions"
     );
 }

@@ -5,19 +5,20 @@ use meridian_report::Verdict::{Failed, Inconclusive, Passed};
 use super::{Judgement, RecordedRun};
 use crate::{
     application::{
+        cause::FailureCause,
         claims::Claim,
-        diagnosis::{FAILOVER, FailureCause, diagnose},
-        report::{ApplicationReport, CommandRun, STILL_SERVING},
+        diagnosis::diagnose,
+        report::{ApplicationReport, CommandRun},
         requests::{RegionLoss, RequestSource, loss_at},
     },
-    html::time,
     stalls::Overrun,
     wording::counted,
+    wording::time,
 };
 
 impl RecordedRun<'_> {
     /// Whether the machine may be why something failed between these times.
-    fn is_excused(&self, from_ms: u64, to_ms: u64) -> bool {
+    pub(super) fn is_excused(&self, from_ms: u64, to_ms: u64) -> bool {
         let overrun = Overrun {
             from_ms,
             to_ms,
@@ -61,7 +62,7 @@ impl Judgement {
                 Passed,
                 format!("It restarted in {}", time(restart.to_ms - restart.from_ms)),
             ),
-            Some(why) if why == STILL_SERVING => (
+            Some(why) if restart.outlived_command => (
                 Inconclusive,
                 format!("The restart was not checked: {why}; use --restart"),
             ),
@@ -129,7 +130,7 @@ impl Judgement {
                     .served_in(RequestSource::Application, it)
                     .is_empty()
             }) {
-                found.retain(|it| it.topic != Some(FAILOVER));
+                found.retain(|it| !it.kind.is_about_failover());
                 let until_check = RegionLoss {
                     to_ms: check.to_ms,
                     ..loss.clone()
@@ -137,7 +138,14 @@ impl Judgement {
                 let mut reads = evidence.history.reads_in(&until_check);
                 let has_read =
                     reads.any(|it| it.at_ms >= check.from_ms && it.is_of_lost_data(loss));
-                if found.is_empty() && !has_read {
+                if found.is_empty() {
+                    found.extend(self.data.iter().flat_map(|it| {
+                        let signing = it.signing_obstacles.iter().chain(&it.verifying_obstacles);
+                        signing.map(|it| it.finding())
+                    }));
+                }
+                let has_data = !evidence.history.keys_at_risk(loss).is_empty();
+                if found.is_empty() && has_data && !has_read {
                     let detail =
                         "your check failed, and no earlier data was sent to a surviving Region";
                     found.push(FailureCause::ReadsOnlyAtHome.because(detail));

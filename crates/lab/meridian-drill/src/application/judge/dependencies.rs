@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Judgement, RecordedRun, names};
 use crate::{
     application::{
+        cause::FailureCause,
         claims::Claim,
-        diagnosis::{FailureCause, diagnose},
+        diagnosis::diagnose,
         evidence::GatewayEvidence,
-        requests::{RegionLoss, RequestSource, loss_at, purpose},
+        hold::Renewal,
+        requests::{RegionLoss, RequestSource, describe, loss_at, purpose},
         unmet::UnmetRequest,
     },
     checks::Check,
@@ -64,6 +66,16 @@ impl Judgement {
             self.add_finding(FailureCause::Promotion.because("a command asked for a promotion"));
         }
         self.judge_unmet(run, evidence);
+        if let Some(held) = run.held_outage()
+            && let Renewal::Failed(request) = held.renewal(run.rto_ms())
+        {
+            let seen = format!(
+                "{} failed, and no other Region renewed its session",
+                describe(&request.target)
+            );
+            self.object(Claim::Permissions, Failed, &seen);
+            self.add_finding(FailureCause::StsDependency.because(seen));
+        }
     }
 
     fn doubt_all(&mut self, sentence: &str) {
@@ -196,7 +208,9 @@ impl Judgement {
         let is_explained = !self.findings.is_empty();
         for it in of_runbook {
             self.add_finding(
-                FailureCause::of_unmet(&it.target).because(format!("{} failed", it.in_words())),
+                FailureCause::of_unmet(&it.target)
+                    .because(format!("{} failed", it.in_words()))
+                    .about([&it.target.operation]),
             );
         }
         // The faults in which its probes or a restart failed are explained already.
@@ -294,7 +308,7 @@ fn by_kind(run: &RecordedRun<'_>, steady: &[RegionLoss]) -> Vec<BTreeSet<u64>> {
 /// Says so if the application did its work elsewhere, whatever its health checks have called, and
 /// read none of the lost Region's data there.
 fn untested_outage(evidence: &GatewayEvidence) -> Option<String> {
-    let lost = BTreeSet::from_iter(evidence.losses.iter().flat_map(|it| it.lost.clone()));
+    let lost = evidence.lost_regions();
     let own = evidence
         .requests
         .of(RequestSource::Application)

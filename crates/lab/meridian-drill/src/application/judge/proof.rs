@@ -4,25 +4,26 @@
 use clap::ValueEnum;
 use kms_os::table::escape_text;
 use kms_types::KeyId;
-use meridian_replicas::ObstacleKind;
+use meridian_local::{ADMINISTRATOR, key_use::uses_key};
 use meridian_report::Verdict::{Failed, Inconclusive, Passed};
 use std::collections::BTreeSet;
 
 use super::{Judgement, RecordedRun};
 use crate::{
     application::{
+        cause::FailureCause,
         claims::{Claim, ClaimResult, ClaimState},
-        diagnosis::FailureCause,
         earlier::Read,
         evidence::GatewayEvidence,
+        hold::Renewal,
         recovery::FaultRecovery,
         report::ApplicationReport,
-        requests::{RegionLoss, RequestSource, UserRequest, is_essential, loss_at},
+        requests::{RegionLoss, RequestSource, UserRequest, is_essential, loss_at, returns_data},
         unmet::claim_of,
     },
     checks::Check,
-    html::time,
     wording::counted,
+    wording::time,
 };
 
 /// A longer time between two probes has a restart in it.
@@ -30,8 +31,20 @@ const MAX_PAUSE_MS: u64 = 300;
 /// With fewer, chance may leave the pauses free.
 const MIN_TELLING_WRITES: u64 = 6;
 
-/// What shows a claim, or else why it is not checked.
-type Support = Result<String, String>;
+/// The emulated services that keep data for later, and those of them that hold settings.
+const STORES: [&str; 4] = ["dynamodb", "s3", "secretsmanager", "ssm"];
+const SETTINGS: [&str; 2] = ["secretsmanager", "ssm"];
+
+/// A claim's state with its evidence, or else why it is not checked.
+type Support = Result<(ClaimState, String), String>;
+
+fn shown(how: String) -> Support {
+    Ok((ClaimState::Shown, how))
+}
+
+fn not_applicable(why: &str) -> Support {
+    Ok((ClaimState::NotApplicable, why.to_owned()))
+}
 
 /// One steady fault.
 struct Period {
@@ -52,9 +65,6 @@ impl Judgement {
             self.identities = Vec::from_iter(evidence.identities.arns.iter().cloned());
             self.requests = evidence.requests.buckets(run.end_ms);
         }
-        let denials = [ObstacleKind::PolicyMissing, ObstacleKind::GrantMissing];
-        let denials = denials.map(|kind| FailureCause::Key(kind).name());
-        let needs_both = FailureCause::WritesNeedBoth.because("").topic;
         // These causes of another claim's failure refute a claim of their own.
         if self
             .objections
@@ -62,10 +72,11 @@ impl Judgement {
             .any(|(_, verdict, _)| *verdict == Failed)
         {
             for finding in &self.findings {
-                let denial = denials
-                    .contains(&finding.cause)
-                    .then_some(Claim::Permissions);
-                let claim = denial.or((finding.topic == needs_both).then_some(Claim::Writes));
+                let claim = match finding.kind {
+                    FailureCause::Key(kind, _) if kind.is_denial() => Some(Claim::Permissions),
+                    FailureCause::WritesNeedBoth { .. } => Some(Claim::Writes),
+                    _ => None,
+                };
                 self.objections
                     .extend(claim.map(|it| (it, Failed, finding.detail.clone())));
             }
@@ -85,7 +96,7 @@ impl Judgement {
                 (Some(why), ..) => (ClaimState::Refuted, why),
                 (None, Some(why), _) => (ClaimState::NotChecked, why),
                 (None, None, Err(why)) => (ClaimState::NotChecked, escape_text(&why)),
-                (None, None, Ok(how)) => (ClaimState::Shown, escape_text(&how)),
+                (None, None, Ok((state, how))) => (state, escape_text(&how)),
             };
             let waived = state == ClaimState::NotChecked && run.plan.waive.contains(&claim);
             let result = ClaimResult {
@@ -94,11 +105,11 @@ impl Judgement {
                 waived,
                 evidence,
             };
-            if run.plan.prove && !waived {
+            if state == ClaimState::Refuted || run.needs_proof() && !waived {
                 let name = format!("claim: {}", claim.name());
                 self.checks.push(Check {
                     outcome: result.verdict(),
-                    ..Check::new(name, state == ClaimState::Shown, &result.evidence)
+                    ..Check::new(name, result.verdict() == Passed, &result.evidence)
                 });
             }
             self.claims.push(result);
@@ -140,6 +151,7 @@ impl<'a> Proof<'a> {
             Claim::EarlierData => self.earlier_data(self.evidence()?),
             Claim::Starts => self.starts(),
             Claim::Permissions => self.permissions(self.evidence()?),
+            Claim::Return => self.comeback(self.evidence()?),
         }
     }
 
@@ -187,19 +199,44 @@ impl<'a> Proof<'a> {
             }
             Ok(period.recovery.took_ms)
         })?;
+        if let Some(held) = self
+            .run
+            .held_outage()
+            .filter(|it| !it.has_reached_survivor())
+        {
+            return Err(format!(
+                "It served from a cache: for {}, it used no key in a surviving Region; raise --hold, \
+                 or --waive serving if it calls KMS only at its start",
+                time(held.longest_ms())
+            ));
+        }
         let what = if has_probe {
             "Its probes"
         } else {
             "Its KMS requests"
         };
         let faults = counted(times.len(), "steady fault");
-        Ok(match times.into_iter().max().unwrap_or(0) {
+        shown(match times.into_iter().max().unwrap_or(0) {
             0 => format!("{what} succeeded throughout {faults}"),
             ms => format!("{what} succeeded again within {} in {faults}", time(ms)),
         })
     }
 
     fn writes(&self, evidence: &GatewayEvidence) -> Support {
+        let count = |is_wanted: fn(&UserRequest) -> bool| {
+            evidence
+                .requests
+                .count(RequestSource::Application, is_wanted)
+        };
+        let unwraps = count(|it| it.has_succeeded() && it.purpose() == "Decrypt");
+        let probes = self.application.probes - self.application.errors;
+        // A reader decrypts for each probe, and a program that keeps an unwrapped key does not.
+        let keeps_key = self.run.plan.has_probe() && unwraps > 0 && unwraps * 2 < probes;
+        if !keeps_key && count(is_write) == 0 {
+            return not_applicable(
+                "It never encrypted or signed; if it can, use a --probe that writes",
+            );
+        }
         let counts = self.in_each_kind(|period| {
             // A write may need more than the request that succeeded.
             if period.recovery.verdict(self.run.rto_ms()) != Passed {
@@ -215,18 +252,35 @@ impl<'a> Proof<'a> {
                 .map(|it| it.count)
                 .sum::<u64>()
             {
+                0 if keeps_key && self.probes_after_unwrap(evidence, period) => Ok(0),
                 0 => Err(
-                    "No surviving Region encrypted or signed for it; use a --probe that writes, \
-                          or --waive writes if it only reads"
+                    "No surviving Region encrypted or signed for it; use a --probe that writes"
                         .to_owned(),
                 ),
                 count => Ok(count),
             }
         })?;
+        if counts.contains(&0) {
+            let how = "A surviving Region unwrapped its key, and a probe succeeded; this assumes that the probe writes";
+            return shown(how.to_owned());
+        }
         let writes = counted(counts.into_iter().sum::<u64>(), "write");
-        Ok(format!(
+        shown(format!(
             "Surviving Regions served {writes}; not checked: each job that shares their key and context"
         ))
+    }
+
+    fn probes_after_unwrap(&self, evidence: &GatewayEvidence, period: &Period) -> bool {
+        let served = evidence.served_in(RequestSource::Application, &period.loss);
+        let unwraps = served.iter().filter(|it| it.purpose() == "Decrypt");
+        unwraps.map(|it| it.at_ms).min().is_some_and(|at_ms| {
+            let mut good = self
+                .application
+                .samples
+                .iter()
+                .filter(|it| it.error.is_none());
+            good.any(|it| (at_ms..period.loss.to_ms).contains(&it.to_ms))
+        })
     }
 
     /// Whether a write may have needed a failed half, with no probe to tell. A failed request and a
@@ -269,8 +323,29 @@ impl<'a> Proof<'a> {
     }
 
     fn earlier_data(&self, evidence: &GatewayEvidence) -> Support {
+        let stores = STORES
+            .iter()
+            .filter(|it| evidence.data.services.contains(**it));
+        let stores = Vec::from_iter(stores.copied());
+        for store in &stores {
+            self.in_each_kind(|period| self.service_data(evidence, &period.loss, store))?;
+        }
+        let mut keys = evidence.data.keys().into_iter();
+        if !evidence.data.has_data()
+            || keys.all(|it| self.run.accepts(&evidence.data.names_of(it.key)))
+        {
+            return match stores.join(" and ") {
+                names if names.is_empty() => {
+                    not_applicable("It has no data that KMS must decrypt or verify for it")
+                }
+                names => shown(format!(
+                    "It read its data from {names} in a surviving Region"
+                )),
+            };
+        }
         let keys = self.in_each_kind(|Period { loss, .. }| {
-            let needed = evidence.history.keys_at_risk(loss);
+            let mut needed = evidence.history.keys_at_risk(loss);
+            needed.retain(|key| !self.run.accepts(&evidence.data.names_of(*key)));
             let reads = self.observed_reads(evidence, loss);
             let mut read = evidence.keys_of(&reads, loss);
             let needs_start = !needed.is_subset(&read);
@@ -300,9 +375,42 @@ impl<'a> Proof<'a> {
             false => "",
         };
         let keys = counted(keys.iter().map(|it| it.0).max().unwrap_or(0), "key");
-        Ok(format!(
+        shown(format!(
             "It read earlier data of its {keys}, or a copy, in a surviving Region{caveat}"
         ))
+    }
+
+    /// The drill cannot read what a service has encrypted, so only a check or a start shows that.
+    fn service_data(
+        &self,
+        evidence: &GatewayEvidence,
+        loss: &RegionLoss,
+        store: &str,
+    ) -> Result<(), String> {
+        let checks = self.run.checks().filter(|it| it.error.is_none());
+        let starts = self
+            .application
+            .restarts
+            .iter()
+            .filter(|it| it.error.is_none());
+        // A start ends with a probe, which may read its own write to a bucket or a table.
+        let starts = starts.filter(|_| SETTINGS.contains(&store));
+        let periods = checks.map(|it| (it.from_ms, it.to_ms));
+        let periods = Vec::from_iter(periods.chain(starts.map(|it| (it.from_ms, it.to_ms))));
+        let sources = [RequestSource::Check, RequestSource::Application];
+        let mut served = sources
+            .into_iter()
+            .flat_map(|it| evidence.served_in(it, loss));
+        let has_read = served.any(|read| {
+            let mut periods = periods.iter();
+            read.target.service == store
+                && returns_data(&read.target)
+                && periods.any(|(from_ms, to_ms)| {
+                    (*from_ms..=to_ms + evidence.max_delay_ms).contains(&read.at_ms)
+                })
+        });
+        let why = format!("{store} encrypts its data; add a --check that reads some of that");
+        has_read.then_some(()).ok_or(why)
     }
 
     /// Returns the reads for a successful check or probe.
@@ -367,6 +475,17 @@ impl<'a> Proof<'a> {
 
     fn starts(&self) -> Support {
         let plan = self.run.plan;
+        // No server that the drill has not started can know the drill's own cluster.
+        if [&plan.command, &plan.restart, &plan.failover]
+            .iter()
+            .all(|it| it.is_none())
+            && plan.probe_command.is_some()
+            && self.run.evidence.is_ok_and(|it| !it.is_shared)
+        {
+            self.serving()?;
+            self.check_sts()?;
+            return shown("Each probe starts it".to_owned());
+        }
         let times = self.in_each_kind(|Period { loss, .. }| {
             let mut restarts = self.application.restarts.iter();
             let during = restarts.find(|it| {
@@ -376,7 +495,7 @@ impl<'a> Proof<'a> {
                 let needs_command = plan.command.is_none() || plan.failover.is_some();
                 let advice = match plan.restart.is_none() && needs_command {
                     true => "add --restart COMMAND, or --waive starts if it is no server",
-                    false => "add a `restart-app` step, or use --prove in a drill without one",
+                    false => "add a `restart-app` step to each kind of fault",
                 };
                 format!("It was not restarted during the fault; {advice}")
             })
@@ -388,9 +507,9 @@ impl<'a> Proof<'a> {
         }
         self.check_sts()?;
         let longest = time(times.into_iter().max().unwrap_or(0));
-        Ok(match plan.restart {
+        shown(match plan.restart {
             Some(_) => format!(
-                "It served within {longest} of your --restart command; that this restarts it is your word"
+                "It served within {longest} of your --restart command; the drill cannot see whether that restarts it"
             ),
             None => format!("It started within {longest} during each kind of fault"),
         })
@@ -398,13 +517,15 @@ impl<'a> Proof<'a> {
 
     fn permissions(&self, evidence: &GatewayEvidence) -> Support {
         let arns = &evidence.identities.arns;
-        if let Some(root) = arns.iter().find(|it| it.ends_with(":root")) {
+        let administrator = format!(":user/{ADMINISTRATOR}");
+        let is_ours = |arn: &&String| arn.ends_with(":root") || arn.ends_with(&administrator);
+        if let Some(root) = arns.iter().find(is_ours) {
             let advice =
                 "give it and its check their own role or user, as with a profile's role_arn";
             let why = self.application.role_problem.as_deref().unwrap_or(advice);
             return Err(format!("It ran as {root}; {why}"));
         }
-        if !evidence.identities.is_complete() {
+        if !evidence.identities.is_complete() || arns.is_empty() {
             return Err("The drill could not name each of its callers".to_owned());
         }
         self.check_sts()?;
@@ -418,14 +539,56 @@ impl<'a> Proof<'a> {
                 .ok_or_else(|| "It used no key in a surviving Region".to_owned())
         })?;
         let arns = Vec::from_iter(arns.iter().cloned()).join(", ");
-        // No session expires during a drill.
-        let caveat = if arns.contains(":assumed-role/") {
-            "; not checked: the renewal of its session, and an old SDK's global STS endpoint"
-        } else {
-            ""
+        let held = self.run.held_outage();
+        let renewal = held
+            .as_ref()
+            .map(|it| (it.renewal(self.run.rto_ms()), it.longest_ms()));
+        let session = match renewal {
+            Some((Renewal::Open | Renewal::Failed(_), held_ms)) => {
+                return Err(format!(
+                    "For {}, it did not renew its session, whose stated expiration had passed; raise \
+                     --hold if it renews on a timer",
+                    time(held_ms)
+                ));
+            }
+            Some((Renewal::Renewed, _)) => ", and renewed its session there",
+            _ if arns.contains(":assumed-role/") => "; not judged: the renewal of its session",
+            _ => "",
         };
-        Ok(format!(
-            "It used keys in a surviving Region as {arns}{caveat}"
+        shown(format!(
+            "It used keys in a surviving Region as {arns}{session}"
+        ))
+    }
+
+    fn comeback(&self, evidence: &GatewayEvidence) -> Support {
+        if evidence.losses.is_empty() {
+            return not_applicable("No Region was lost");
+        }
+        let Some(back) = &self.application.returned else {
+            return Err(
+                "The Region did not return; add a step that brings it back, or --waive return"
+                    .to_owned(),
+            );
+        };
+        let writes = evidence.data.outage_writes(&evidence.losses);
+        let count: usize = writes.values().map(|it| it.items.len()).sum();
+        let parts = [
+            back.restart
+                .as_ref()
+                .map(|_| ", also after a restart".to_owned()),
+            back.check
+                .as_ref()
+                .map(|_| ", and your check succeeded".to_owned()),
+            (count > 0).then(|| {
+                format!(
+                    "; it can read the {} that it wrote during the outage",
+                    counted(count, "record")
+                )
+            }),
+        ];
+        shown(parts.into_iter().flatten().fold(
+            "It served when the Region was back".to_owned(),
+            |all, it| all + &it,
         ))
     }
 
@@ -456,8 +619,12 @@ impl<'a> Proof<'a> {
 
 fn writes_in<'a>(evidence: &'a GatewayEvidence, period: &Period) -> Vec<&'a UserRequest> {
     let mut served = evidence.served_in(RequestSource::Application, &period.loss);
-    served.retain(|it| is_essential(&it.target) && claim_of(&it.target) == Claim::Writes);
+    served.retain(|it| is_write(it));
     served
+}
+
+fn is_write(request: &UserRequest) -> bool {
+    uses_key(&request.target.operation) && claim_of(&request.target) == Claim::Writes
 }
 
 fn is_between(evidence: &GatewayEvidence, read: &Read, from_ms: u64, to_ms: u64) -> bool {

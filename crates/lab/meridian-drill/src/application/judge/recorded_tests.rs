@@ -3,10 +3,13 @@
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use super::{tests::outcome, *};
-use crate::{application::recovery::Sample, checks::Checks};
+use crate::application::recovery::Sample;
 
 fn take<T: DeserializeOwned>(value: &Value) -> T {
     serde_json::from_value(value.clone()).unwrap()
@@ -22,12 +25,15 @@ fn judged(recording: &Value) -> Value {
         checks: take(&seen["checks"]),
         failover: take(&seen["failover"]),
         ended: take(&seen["ended"]),
+        returned: take(&seen["returned"]),
         ..ApplicationReport::new("", &take::<Vec<Sample>>(&run["samples"]), 0, end_ms)
     };
-    let mut judgement = judge(&RecordedRun {
+    let mut waive: Vec<Claim> = take(&flags["waive"]);
+    // Such a recording ends with the outage.
+    waive.extend(application.returned.is_none().then_some(Claim::Return));
+    let judgement = judge(&RecordedRun {
         plan: &ApplicationPlan {
-            prove: take(&flags["prove"]),
-            waive: take(&flags["waive"]),
+            waive,
             ..take(&run["plan"])
         },
         application: Some(&application),
@@ -37,17 +43,14 @@ fn judged(recording: &Value) -> Value {
         targets: &Targets {
             app_rto: Some(Time::from_ms(take(&flags["app_rto_ms"]))),
             app_recovery: Some(true),
-            app_unreadable: Some(0),
             ..Targets::default()
         },
         aws_rules: true,
+        is_on_deployment: false,
         has_promoted: false,
         is_shortened: false,
         end_ms,
     });
-    let mut checks = Checks::default();
-    application.judge(&mut checks);
-    judgement.checks.extend(checks.into_list());
     let claims = judgement
         .claims
         .iter()
@@ -59,22 +62,51 @@ fn judged(recording: &Value) -> Value {
     })
 }
 
-#[test]
-fn recordings_of_real_programs_get_their_true_verdicts_claims_and_causes() {
+fn recordings() -> Vec<(PathBuf, Value)> {
     let directory =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/samples/real/recordings");
-    let mut count = 0;
-    for entry in fs::read_dir(directory).unwrap() {
+    let all = Vec::from_iter(fs::read_dir(directory).unwrap().map(|entry| {
         let path = entry.unwrap().path();
         let text = flate2::read::GzDecoder::new(fs::File::open(&path).unwrap());
-        let recording: Value = serde_json::from_reader(std::io::BufReader::new(text)).unwrap();
-        assert_eq!(
-            judged(&recording),
-            recording["expected"],
-            "{}",
-            path.display()
-        );
-        count += 1;
+        let recording = serde_json::from_reader(std::io::BufReader::new(text)).unwrap();
+        (path, recording)
+    }));
+    assert!(all.len() >= 40, "{}", all.len());
+    all
+}
+
+/// Gives every message in a recording other words. Equal ones stay equal.
+fn reword(value: &mut Value) {
+    const MESSAGES: [&str; 6] = [
+        "detail",
+        "error",
+        "what",
+        "description",
+        "ended",
+        "had_ended",
+    ];
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(reword),
+        Value::Object(members) => {
+            for (name, member) in members {
+                match member {
+                    Value::String(text) if MESSAGES.contains(&name.as_str()) => {
+                        *text = String::from_iter(text.bytes().map(|it| format!("{it:02x}")));
+                    }
+                    other => reword(other),
+                }
+            }
+        }
+        _ => {}
     }
-    assert!(count >= 40, "{count}");
+}
+
+#[test]
+fn recordings_of_real_programs_get_their_true_verdicts_claims_and_causes_in_any_words() {
+    for (path, mut recording) in recordings() {
+        let found = judged(&recording);
+        assert_eq!(found, recording["expected"], "{}", path.display());
+        reword(&mut recording["evidence"]);
+        assert_eq!(judged(&recording), found, "{}", path.display());
+    }
 }

@@ -1,5 +1,6 @@
 //! Simulates drawn services under an outage. What was drawn decides which verdict is right.
 
+use clap::ValueEnum;
 use kms_failover::Cause;
 use meridian_local::{
     key_use::{CallerId, KeyUse},
@@ -105,13 +106,13 @@ impl Service {
         let of_outage = match self.failover {
             Failover::TooLate | Failover::Never | Failover::HiddenByProbe => Some("no-failover"),
             Failover::Hangs => Some("hang"),
-            _ if self.keys == Keys::NoAlias => Some("alias-missing"),
+            _ if self.keys == Keys::NoAlias => Some("alias"),
             Failover::Flaky => Some("partial-failover"),
             Failover::AtOnce | Failover::InTime => None,
         };
         let of_data = match self.keys {
             Keys::Twins => Some("single-region-key"),
-            Keys::NoGrant => Some("grant-missing"),
+            Keys::NoGrant => Some("grant"),
             _ => None,
         };
         of_outage.into_iter().chain(of_data).collect()
@@ -155,6 +156,10 @@ impl Simulation {
         it.now_ms += 1;
         let lost_records = it.lost_records;
         (0..10).for_each(|_| it.probe(service, None));
+        // As a drill does, this waits for a success in the end.
+        while it.samples.last().unwrap().error.is_some() {
+            it.probe(service, None);
+        }
         Self { lost_records, ..it }
     }
 
@@ -286,6 +291,8 @@ impl Simulation {
         judge(&RecordedRun {
             plan: &ApplicationPlan {
                 probe: Some(String::new()),
+                // These services only write, and are never restarted.
+                waive: Claim::value_variants().into(),
                 ..ApplicationPlan::default()
             },
             application: Some(&ApplicationReport::new("", &self.samples, 0, self.now_ms)),
@@ -299,6 +306,7 @@ impl Simulation {
                 ..Targets::default()
             },
             aws_rules: is_strict,
+            is_on_deployment: false,
             has_promoted: false,
             is_shortened: false,
             end_ms: self.now_ms,
@@ -326,6 +334,9 @@ pub(super) fn request(operation: &str, region: &str, result: RequestResult) -> R
         has_unknown_region: false,
         context: Vec::new(),
         is_context_cut: false,
+        is_short_session: false,
+        service_caller: None,
+        copied_to: None,
     }
 }
 
@@ -417,19 +428,14 @@ fn a_stall_never_passes_a_broken_service_or_fails_a_correct_one() {
 }
 
 #[test]
-fn without_the_targets_a_broken_service_gets_a_warning_in_the_headline_and_no_check() {
+fn without_the_targets_a_refuted_claim_still_fails_the_drill() {
     for (service, _) in drawn(1_000) {
-        let judgement = Simulation::run(service, Vec::new(), false).judge(service, false);
-        let warns = judgement.summary[0].starts_with("WARNING: ");
-        assert_eq!(judgement.checks, []);
-        // One that recovers in time may still do so too late for a short fault.
-        if service.failover != Failover::InTime || !service.causes().is_empty() {
-            assert_eq!(
-                warns,
-                !service.causes().is_empty(),
-                "{service:?}: {judgement:#?}"
-            );
-        }
+        let judgement = Simulation::run(service, Vec::new(), true).judge(service, false);
+        assert_eq!(
+            outcome(&judgement) == Failed,
+            !service.causes().is_empty(),
+            "{service:?}: {judgement:#?}"
+        );
     }
 }
 
@@ -518,16 +524,12 @@ fn the_limit_does_not_excuse_older_records_without_a_copy() {
 fn the_headline_does_not_blame_one_key_for_the_data_of_several() {
     let service = fixed(Failover::AtOnce, Keys::Twins);
     let mut run = Simulation::run(service, Vec::new(), true);
-    assert!(
-        !run.judge(service, true)
-            .summary
-            .concat()
-            .contains("other cause")
-    );
+    let evidence = |run: &Simulation| run.judge(service, true).claims[2].evidence.clone();
+    assert!(!evidence(&run).contains("other cause"));
     for obstacle in run.evidence.data.items[0].elsewhere.values_mut().flatten() {
         obstacle.detail = "another key".into();
     }
-    let headline = run.judge(service, true).summary.concat();
+    let headline = evidence(&run);
     assert!(headline.contains("; and 1 other cause)"), "{headline}");
 }
 
@@ -614,6 +616,7 @@ fn without_a_probe_a_health_check_elsewhere_is_no_recovery() {
             ..Targets::default()
         },
         aws_rules: false,
+        is_on_deployment: false,
         has_promoted: false,
         is_shortened: false,
         end_ms: run.now_ms,
@@ -685,12 +688,10 @@ fn repeated_stalls_do_not_prolong_a_fault_far_beyond_the_rto() {
 fn data_in_other_services_and_failures_of_unknown_programs_are_not_reported_as_fine() {
     let service = fixed(Failover::AtOnce, Keys::Replicated);
     let mut run = Simulation::run(service, Vec::new(), true);
-    run.evidence.data.has_service_data = true;
+    run.evidence.data.services.insert("s3".into());
     let judgement = run.judge(service, true);
-    assert_eq!(
-        (judgement.not_judged[0].0.as_str(), judgement.warnings.len()),
-        ("app unreadable", 1)
-    );
+    assert_eq!(judgement.not_judged[0].0, "app unreadable");
+    assert!(judgement.claims[2].evidence.starts_with("s3 encrypts"));
     let unknown = RecordedRequest {
         at_ms: 5_000,
         ..request("iam:CreateUser", HOME, unavailable())
