@@ -160,6 +160,7 @@ PARTS = {
     "chaos-rotations": ["chaos/test_drills.py", "-k", "not region_loss"],
     "chaos-drill-judges": ["chaos/test_generated_drills.py", "chaos/test_drill_checks.py"],
     "chaos-drill-services": ["chaos/test_generated_services.py", "-n2"],
+    "chaos-whole-outages": ["chaos/test_whole_outages.py", "-n3"],
     "chaos-real-programs": ["chaos/test_real_programs.py", "-n3"],
     "chaos-hosts-full": [*HOSTS, "--numprocesses=4"],
     "chaos-operator-jobs": ["chaos/test_operator_jobs.py", "-n3"],
