@@ -267,7 +267,7 @@ impl Application {
         };
         held.lasts_until(now_ms)
             && held.longest_ms() < limit_ms
-            && (is_wanted(Claim::Serving) && !held.has_reached_survivor()
+            && (is_wanted(Claim::Serving) && !held.has_reached_survivor(self.failover.as_ref())
                 || is_wanted(Claim::Permissions) && matches!(held.renewal(rto_ms), Renewal::Open))
             && !has_failed()
     }

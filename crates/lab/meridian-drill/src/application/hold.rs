@@ -65,7 +65,9 @@ impl<'a> HeldOutage<'a> {
 
     /// Whether, in each kind of fault, a survivor has served a cryptographic request that no check
     /// has caused. A program may fail over on an error, but not on a timeout.
-    pub(super) fn has_reached_survivor(&self) -> bool {
+    ///
+    /// After a `failover` command, the kind does not matter while the program stays in a survivor.
+    pub(super) fn has_reached_survivor(&self, failover: Option<&CommandRun>) -> bool {
         let is_in_check = |at_ms| {
             let mut checks = self.checks.iter();
             checks.any(|it| (it.from_ms..=it.to_ms + self.evidence.max_delay_ms).contains(&at_ms))
@@ -82,7 +84,16 @@ impl<'a> HeldOutage<'a> {
                 .any(|it| uses_key(&it.target.operation) && !is_in_check(it.at_ms))
         });
         let reached = BTreeSet::from_iter(reached.map(kind));
-        !reached.is_empty() && self.losses.iter().all(|it| reached.contains(&kind(it)))
+        let was_moved = |loss: &RegionLoss| {
+            let own = self.evidence.requests.of(RequestSource::Application);
+            let uses = own.filter(|it| uses_key(&it.target.operation) && it.at_ms < loss.to_ms);
+            failover.is_some_and(|it| it.to_ms < loss.from_ms)
+                && uses
+                    .max_by_key(|it| it.at_ms)
+                    .is_some_and(|it| loss.survivors.contains(&it.target.region))
+        };
+        let is_covered = |loss: &RegionLoss| reached.contains(&kind(loss)) || was_moved(loss);
+        !reached.is_empty() && self.losses.iter().all(is_covered)
     }
 
     pub(super) fn renewal(&self, rto_ms: Option<u64>) -> Renewal<'a> {

@@ -202,7 +202,7 @@ impl<'a> Proof<'a> {
         if let Some(held) = self
             .run
             .held_outage()
-            .filter(|it| !it.has_reached_survivor())
+            .filter(|it| !it.has_reached_survivor(self.application.failover.as_ref()))
         {
             return Err(format!(
                 "It served from a cache: for {}, it used no key in a surviving Region; raise --hold, \
