@@ -59,7 +59,7 @@ def test_a_drill_loses_the_named_region_and_leaves_only_its_own_reports(binary, 
 @pytest.mark.parametrize(("flags", "home"), [(["--lost", WEST], WEST), (["--part", f"lost={WEST}"], EAST)])
 def test_a_service_is_at_home_in_the_region_that_lost_names(binary, tmp_path, flags, home):
     setup = f"sh -c 'echo $AWS_REGION $AWS_DEFAULT_REGION > {tmp_path}/region; exit 1'"
-    flags = [*flags, "--regions", f"{EAST},{WEST}", "--store", tmp_path / "store", "--setup", setup]
+    flags = [*flags, "--regions", f"{EAST},{WEST}", "--store", tmp_path / "store", "--in-place", "--setup", setup]
     said = meridian("drill", "aws-outage", *flags, "--probe-command", "true", check=False).stderr
     assert (tmp_path / "region").read_text().split() == [home, home]
     assert f"default Region of your commands is {home}" in said

@@ -46,8 +46,8 @@ NEITHER = """
     drill partition, drill primary-failover, drill region-loss, drill region-return, drill restore,
     drill rolling-restart, drill rotation-under-fault, drill run, drill show, drill split-promotion,
     drill stolen-node, drill unsafe-promotion, kubernetes-plugin, local clean-up, local emulate, local env, local hosts,
-    local supervise, man, pkcs11-module, rehearsal-cleaner, server, test, test-helper enter, test-helper watchdog,
-    twin policy, twin sample, version
+    local supervise, man, pkcs11-module, rehearsal-cleaner, server, test, test-helper enter, test-helper join,
+    test-helper watchdog, twin policy, twin sample, version
 """
 
 

@@ -19,6 +19,10 @@ def program(request, binary, tmp_path):
 @pytest.mark.parametrize("name", files.RESULTS)
 def test_a_file_gives_the_recorded_result(program, name):
     recorded = json.loads((program.directory / files.MANIFEST).read_text())[name]
+    # Reports before version 3 had the precise verdict in `outcome`.
+    for report in {"drill": [recorded], "report": recorded.get("runs")}.get(name, []):
+        if "outcome" in report:
+            report["verdict"] = report.pop("outcome")
     assert list(differences(recorded, files.RESULTS[name](program))) == []
 
 

@@ -100,7 +100,7 @@ def twin_result(program: Program) -> Any:
 def drill_result(program: Program) -> Any:
     """The release's own run leaves the stored report."""
     report = report_of(program, "drill", "run", DRILL, "--promote", "eu-west-1", "--seed", 1, "--json")
-    result = pick(report, "exit_code", "outcome", "drill", "lost", "promoted")
+    result = pick(report, "exit_code", "verdict", "drill", "lost", "promoted")
     return result | {"steps": len(report["steps"]), "checkpoints": len(report["checkpoints"])}
 
 
