@@ -48,6 +48,15 @@ enum Part {
     },
 }
 
+/// One character, wildcard or variable of a pattern.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Symbol<'a> {
+    Char(char),
+    One,
+    Many,
+    Variable(Option<&'a str>),
+}
+
 impl Part {
     /// What expanding it takes; a variable is looked up among the keys of the request.
     fn steps(&self) -> usize {
@@ -80,6 +89,17 @@ impl Template {
             rest = rest.get(first.len_utf8()..).unwrap_or_default();
         }
         Self(parts.finish())
+    }
+
+    /// Returns its symbols in lower case, since some operators ignore case.
+    pub(crate) fn symbols(&self) -> Vec<Symbol<'_>> {
+        let symbols = self.0.iter().flat_map(|part| match part {
+            Part::Literal(text) => text.to_lowercase().chars().map(Symbol::Char).collect(),
+            Part::One => vec![Symbol::One],
+            Part::Many => vec![Symbol::Many],
+            Part::Variable { key, .. } => vec![Symbol::Variable(key.as_deref())],
+        });
+        symbols.collect()
     }
 
     /// Returns `false` if it consists only of wildcards and variables.

@@ -142,7 +142,7 @@ impl Condition {
     }
 }
 
-fn templates(operand: &Operand) -> &[Template] {
+pub(crate) fn templates(operand: &Operand) -> &[Template] {
     match operand {
         Operand::Template(one) => std::slice::from_ref(one),
         Operand::Arn(pattern) => fields(pattern),
@@ -150,7 +150,7 @@ fn templates(operand: &Operand) -> &[Template] {
     }
 }
 
-fn fields(pattern: &ArnPattern) -> &[Template] {
+pub(crate) fn fields(pattern: &ArnPattern) -> &[Template] {
     match pattern {
         ArnPattern::Expanding(one) => std::slice::from_ref(one),
         ArnPattern::Fields(fields) => &**fields,

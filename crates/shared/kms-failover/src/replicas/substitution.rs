@@ -4,11 +4,10 @@
 //! service that calls KMS with its resource. Encryption contexts, tags and the caller's attributes
 //! are the same in every Region, whatever Region their values mention.
 
-use kms_policy::ConditionTest;
+use kms_policy::{ConditionTest, Policy, PolicyKind};
 use kms_types::{GrantOperation, Region};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::{collections::BTreeSet, ops::Range};
-use wildmatch::WildMatch;
 
 use crate::{
     document::{VERSION, inputs, may_cover, policy_with_conditions},
@@ -17,8 +16,6 @@ use crate::{
 
 /// Stands for a document's own Region in its canonical form.
 const OWN_REGION: &str = "\0";
-/// Bounds the search for the parts of a pattern that match a Region.
-const MAX_WILDCARDS: usize = 32;
 const SERVICE_DOMAINS: [&str; 2] = [".amazonaws.com", ".amazonaws.com.cn"];
 /// The regional members of statements and grants.
 const REGIONAL_MEMBERS: [&str; 9] = [
@@ -198,69 +195,19 @@ fn covers_client_action(statement: &Value) -> bool {
 }
 
 fn may_depend_on_region(body: &Value, regions: [&str; 2]) -> bool {
-    let mut has_pattern = false;
+    // A value that names its Region is translated, so only the others can tell Regions apart.
     let rest = rewrite(body, |values, _| {
-        // In a regional value, this variable stands for every Region alike.
-        let values: Vec<_> = values
-            .iter()
-            .map(|it| it.to_lowercase().replace("${aws:requestedregion}", "*"))
-            .zip(values)
-            .collect();
-        let patterns = || {
-            values
-                .iter()
-                .filter(|it| region_range(it.1).is_none())
-                .map(|it| it.0.as_str())
-        };
-        let [first, second] = regions.map(|region| remainders(patterns(), region));
-        has_pattern |= first.is_none() || first != second;
-        values.into_iter().map(|it| it.0).collect()
+        values.iter().map(|it| with_region(it, "none")).collect()
     });
-    let region_key = "aws:requestedregion";
-    has_pattern
-        || may_test(&rest, |test| {
-            inputs(test).any(|key| key == region_key) || test.variables().any(is_regional_key)
-        })
-}
-
-/// Returns what is left of patterns such as `s3.us-*.amazonaws.com` and `*east*` before and after
-/// each part that matches the Region, or `None` if that is not known.
-fn remainders<'a>(
-    patterns: impl Iterator<Item = &'a str>,
-    region: &str,
-) -> Option<BTreeSet<(&'a str, &'a str)>> {
-    let mut found = BTreeSet::new();
-    for pattern in patterns {
-        // An ARN's Region is before its fourth colon.
-        let head = pattern.get(
-            ..pattern
-                .match_indices(':')
-                .nth(3)
-                .map_or(pattern.len(), |it| it.0),
-        )?;
-        let marks: Vec<_> = head.match_indices(['.', ':', '*', '?']).collect();
-        if head.contains('$') || marks.len() > MAX_WILDCARDS {
-            return None;
-        }
-        // A `*` can match on both sides of the Region's first or last character.
-        let starts = marks
-            .iter()
-            .map(|(at, mark)| (at + usize::from(*mark != "*"), at + 1));
-        let ends = marks
-            .iter()
-            .map(|(at, mark)| (at + usize::from(*mark == "*"), *at));
-        for (start, before) in starts {
-            for (end, after) in ends.clone().chain([(head.len(), head.len())]) {
-                if head
-                    .get(start..end)
-                    .is_some_and(|part| WildMatch::new(part).matches(region))
-                {
-                    found.insert((pattern.get(..before)?, pattern.get(after..)?));
-                }
-            }
-        }
+    let mut own = rest.as_object().cloned().unwrap_or_default();
+    own.retain(|name, _| matches!(name.as_str(), "Resource" | "NotResource" | "Condition"));
+    if !own.contains_key("NotResource") {
+        own.entry("Resource").or_insert("*".into());
     }
-    Some(found)
+    own.extend([("Effect", "Deny"), ("Action", "*")].map(|(k, v)| (k.into(), v.into())));
+    let document = json!({ "Version": VERSION, "Statement": own }).to_string();
+    let policy = Policy::parse(PolicyKind::Identity, &document).ok();
+    policy.is_none_or(|policy| policy.may_tell_apart(0, regions, is_regional_key))
 }
 
 fn regional_values(element: &Value) -> Vec<String> {
