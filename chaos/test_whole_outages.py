@@ -26,6 +26,7 @@ DEFECTS = {
     "home-parameter": ("starts", "service-dependency"),
     "home-secret": ("starts", "service-dependency"),
     "region-at-start": ("serving", "no-failover"),
+    "hidden-by-health-check": ("serving", "partial-failover"),
     "renewal-at-home": ("permissions", "sts-dependency"),
     "stale-alias": ("return", "alias"),
     "legacy": ("earlier-data", "single-region-key"),

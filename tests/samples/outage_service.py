@@ -38,6 +38,13 @@ CHOICES: dict[str, list[Any]] = {
     "session": ["none", "renewed"],
     "library": ["none"],
 }
+HEALTH_CHECKS = ["each-region", "until-success"]
+AT_START: dict[str, list[Any]] = {
+    "region_choice": ["at-start"],
+    "cache_s": [14],
+    "store": ["files"],
+    "session": ["none"],
+}
 NO_CACHE: dict[str, list[Any]] = {"cache_s": [0]}
 LIBRARIES: dict[str, dict[str, list[Any]]] = {
     "hierarchical": {"store": ["files"], "cache_s": [14]},
@@ -52,6 +59,7 @@ CORRECT: dict[str, dict[str, list[Any]]] = {
     "table": {"store": ["table"], "setting": ["parameter"]},
     "cache": {"cache_s": [14]},
     "session": {"session": ["renewed"]},
+    "health-check": {"cache_s": [14], "health_check": HEALTH_CHECKS},
     **LIBRARIES,
 }
 WEAK: dict[str, dict[str, list[Any]]] = {
@@ -60,7 +68,8 @@ WEAK: dict[str, dict[str, list[Any]]] = {
     "home-table": {"store": ["table"], "at_home": ["store"]},
     "home-parameter": {"setting": ["parameter"], "at_home": ["setting"]},
     "home-secret": {"setting": ["secret"], "at_home": ["setting"]},
-    "region-at-start": {"region_choice": ["at-start"], "cache_s": [14], "store": ["files"], "session": ["none"]},
+    "region-at-start": AT_START,
+    "hidden-by-health-check": AT_START | {"cache_s": [25], "health_check": HEALTH_CHECKS},
     "renewal-at-home": {"session": ["renewed-at-home"]},
     "stale-alias": {"keys": ["stale-alias"]},
     "legacy": {"keys": ["legacy"]},
@@ -82,6 +91,7 @@ class Design:
     session: str
     library: str
     keys: str = "replicated"
+    health_check: str = "none"
     # The resource that exists only in the first Region.
     at_home: str = "nothing"
 
@@ -240,6 +250,18 @@ class Service:
             self.regions = [self.with_failover(lambda it: self.client("kms", it).describe_key(KeyId=ALIAS) and it)]
         if self.design.setting != "none":
             self.with_failover(self.read_setting)
+        if self.design.health_check != "none":
+            clients = [self.client("kms", region) for region in REGIONS]
+            threading.Thread(target=self.check_health, args=[clients], daemon=True).start()
+
+    def check_health(self, clients: list[Any]) -> None:
+        while True:
+            for kms in clients:
+                with contextlib.suppress(BotoCoreError, ClientError):
+                    kms.encrypt(KeyId=ALIAS, Plaintext=b"ping")
+                    if self.design.health_check == "until-success":
+                        break
+            time.sleep(1)
 
     def client(self, service: str, region: str, session: Any = None) -> Any:
         session = session or self.session

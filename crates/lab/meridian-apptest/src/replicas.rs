@@ -4,12 +4,13 @@
 use kms_admin::operator::Operator;
 use kms_client::CallError;
 use kms_failover::Cause;
+use kms_failover::outage::{Obstacle, ObstacleKind};
 use kms_types::Region;
 use meridian_local::{
     key_use::{CallerId, KeyUse},
     operator::LocalOperator,
 };
-use meridian_replicas::{Decryption, Obstacle, ObstacleKind, RegionAccess, ReplicaChecker};
+use meridian_replicas::{Decryption, RegionAccess, ReplicaChecker};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,

@@ -183,7 +183,6 @@ impl fmt::Display for Call {
     }
 }
 
-/// Returns the operations of `calls`, in alphabetical order.
 /// Whether the calls go to several Regions, or use a key that is made for several.
 pub(crate) fn is_multi_region<'a>(calls: impl Iterator<Item = &'a Call> + Clone) -> bool {
     let mut keys = calls.clone().filter_map(|call| call.key.as_ref());
@@ -191,6 +190,7 @@ pub(crate) fn is_multi_region<'a>(calls: impl Iterator<Item = &'a Call> + Clone)
         || BTreeSet::from_iter(calls.map(|call| &call.region)).len() > 1
 }
 
+/// Returns the operations of `calls`, in alphabetical order.
 pub(crate) fn operations(calls: &[Call]) -> BTreeSet<&str> {
     calls.iter().map(|call| call.operation.as_str()).collect()
 }

@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 use kms_failover::Cause;
-use meridian_replicas::ObstacleKind;
+use kms_failover::outage::ObstacleKind;
 use serde::Serialize;
 use std::fmt;
 

@@ -1,31 +1,31 @@
 //! Runs and probes the user's application beside the steps of a drill.
 //!
 //! ```text
-//!   probe ────► probing ────► recovery ──────────────────┐
-//!   commands (restart, check, failover) ─────────────────┤
-//!   gateway ──► collector ──► evidence ──► unmet ────────┴─► judge, diagnosis ──► claims, report
-//!   nodes ────► data_check ──────┘
+//!   run      probe, probing, commands, process, identity
+//!   observe  log, recovery;  collector, data_check ──► evidence ──► unmet, hold
+//!   judge    judge: typed statements, claims and causes
+//!   render   render: sentences and the report
 //! ```
+//!
+//! Observations know nothing of the judge, and the judge nothing of the wording.
 
-mod cause;
-pub(crate) mod claims;
 mod collector;
 mod commands;
 mod contexts;
 mod data;
 mod data_check;
-mod diagnosis;
 mod earlier;
 mod evidence;
 mod hold;
 mod identity;
 mod judge;
+pub(crate) mod log;
 mod probe;
 mod probing;
 mod process;
 mod recovery;
 mod refusals;
-pub(crate) mod report;
+pub(crate) mod render;
 mod requests;
 mod unmet;
 
@@ -38,30 +38,29 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 
-pub use cause::Finding;
-pub use claims::{Claim, ClaimResult};
 pub use collector::EvidenceCollector;
 pub use evidence::{APP_ID_VARIABLE, GatewayEvidence, SharedEvidence};
 pub use judge::{Judgement, RecordedRun, judge};
+pub use log::{APP_ERRORS, APP_RTO, ApplicationLog, Outage};
 pub use probing::{ApplicationHealth, ProbeLog};
-pub use report::{APP_ERRORS, APP_RTO, ApplicationReport, Outage};
+pub use render::{ApplicationReport, ClaimResult, Finding, render};
 pub use requests::RequestBucket;
 pub use unmet::UnmetRequest;
 
 use crate::{
-    definition::{ApplicationPlan, Time},
+    definition::{ApplicationPlan, Claim, Time},
     error::{Error, SetupError},
     ground::Ground,
     observer::Observer,
     recovery::LONG_MS,
     timeline::FaultWindow,
 };
-use hold::{HeldOutage, Renewal};
+use hold::{HeldOutage, Renewal, UserCommands};
 use identity::ProfileRoles;
+use log::{CommandRun, RegionReturn, RestartAttempt};
 use probe::Probe;
 use probing::keep_probing;
 use process::{Launcher, run};
-use report::{CommandRun, RegionReturn, RestartAttempt};
 use requests::{RequestSource, UserRequest};
 
 const START_TIMEOUT: Time = Time::from_ms(60_000);
@@ -181,13 +180,18 @@ impl Application {
             launcher: Arc::new(launcher),
         };
         let mut probe = application.new_probe(ground).await?;
-        if let Err(why) = application.launch(&mut probe, limit).await {
-            let hint = match application.exit_status().await {
-                Some(_) => "; for a command that ends, use --probe-command",
-                None => "",
-            };
-            return Err(SetupError::Application(format!("before any fault, {why}{hint}")).into());
-        }
+        let first_probe = match application.launch(&mut probe, limit).await {
+            Ok(started) => observer.at_ms(started),
+            Err(why) => {
+                let hint = match application.exit_status().await {
+                    Some(_) => "; for a command that ends, use --probe-command",
+                    None => "",
+                };
+                return Err(
+                    SetupError::Application(format!("before any fault, {why}{hint}")).into(),
+                );
+            }
+        };
         let serves_ms = observer.event("the application serves");
         let is_timed = plan.command.is_some() && plan.restart.is_none();
         application.start_ms = is_timed.then_some(serves_ms - from_ms);
@@ -197,6 +201,17 @@ impl Application {
                 SetupError::Application(format!("before any fault, the check {why}"))
             })?;
             application.check_ms = observer.event("the check succeeds") - serves_ms;
+        }
+        if let Some(mut evidence) = application.evidence.as_ref().map(SharedEvidence::lock) {
+            evidence.first_probe = Some(first_probe..serves_ms);
+            // The first probe's requests may be recorded a little late.
+            let from_ms = serves_ms + evidence.max_delay_ms;
+            evidence.first_check = plan.check.is_some().then(|| CommandRun {
+                from_ms,
+                to_ms: serves_ms + application.check_ms,
+                failures: 0,
+                error: None,
+            });
         }
         application.resume_probing(probe);
         Ok(application)
@@ -257,18 +272,26 @@ impl Application {
         };
         let now_ms = self.observer.now_ms();
         let rto_ms = rto.map(Time::as_ms);
-        let held = HeldOutage::new(&evidence, faults, &self.restarts, &self.checks, now_ms);
+        let samples = self.log.borrow().samples();
+        let commands = UserCommands {
+            probes: if self.plan.has_probe() { &samples } else { &[] },
+            restarts: &self.restarts,
+            checks: &self.checks,
+            failover: self.failover.as_ref(),
+        };
+        let held = HeldOutage::new(&evidence, faults, commands, now_ms);
         let limit_ms = self.plan.hold.unwrap_or(HOLD).as_ms();
         let is_wanted = |claim| !self.plan.waive.contains(&claim);
         let has_failed = || {
-            let all = recovery::recoveries(&self.log.borrow().samples(), faults, now_ms);
+            let all = recovery::recoveries(&samples, faults, now_ms);
             all.iter()
                 .any(|it| it.took_ms > rto_ms.unwrap_or(HOLD_RTO_MS))
         };
         held.lasts_until(now_ms)
-            && held.longest_ms() < limit_ms
-            && (is_wanted(Claim::Serving) && !held.has_reached_survivor(self.failover.as_ref())
-                || is_wanted(Claim::Permissions) && matches!(held.renewal(rto_ms), Renewal::Open))
+            && (is_wanted(Claim::Serving) && held.may_outlast_cache(limit_ms)
+                || is_wanted(Claim::Permissions)
+                    && held.longest_ms() < limit_ms
+                    && matches!(held.renewal(rto_ms), Renewal::Open))
             && !has_failed()
     }
 
@@ -300,7 +323,7 @@ impl Application {
         period: std::ops::Range<u64>,
         is_interrupted: bool,
         had_runbook: bool,
-    ) -> ApplicationReport {
+    ) -> ApplicationLog {
         self.pause_probing().await;
         let mut samples = self.log.borrow().ended.clone();
         // The healing after a signal ends an outage early.
@@ -311,7 +334,7 @@ impl Application {
             .as_ref()
             .or(plan.probe_command.as_ref())
             .or(plan.command.as_ref());
-        let mut report = ApplicationReport::new(
+        let mut report = ApplicationLog::new(
             description.map_or("", String::as_str),
             &samples,
             period.start,

@@ -2,6 +2,7 @@
 //! whole before anything starts; every error names its line. Knows no cluster.
 
 mod application;
+mod claim;
 mod fault;
 mod limits;
 mod load;
@@ -18,6 +19,7 @@ use std::{collections::BTreeMap, ops::Range};
 use toml::Spanned;
 
 pub use application::{ApplicationPlan, RestartApp, probe_endpoint};
+pub use claim::Claim;
 pub use fault::{
     Call, Delay, DiskSlow, JumpClocks, Latencies, Loss, Partition, Probe, Rate, Service, SkewClock,
     SlowReplication, Word,

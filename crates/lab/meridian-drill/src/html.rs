@@ -65,26 +65,26 @@ fn application(report: &Report) -> Markup {
         }
     };
     let rows = html! {
-        tr { td.number { (application.probes) } td { "probes" } }
-        @for (reason, count) in &application.reasons {
+        tr { td.number { (application.log.probes) } td { "probes" } }
+        @for (reason, count) in &application.log.reasons {
             tr { td.number { (count) } td { "× " (reason) } }
         }
     };
     html! {
         section {
             h2 { "Your application" }
-            @for finding in &application.findings {
+            @for finding in &application.judged.findings {
                 p { b { "Cause: " } code { (finding.cause) } " " (finding.detail) }
                 p { b { "Fix: " } (finding.fix) }
             }
-            @if !application.identities.is_empty() {
-                p { b { "Identity: " } (application.identities.join(", ")) }
+            @if !application.judged.identities.is_empty() {
+                p { b { "Identity: " } (application.judged.identities.join(", ")) }
             }
-            (requests::chart(report, &application.requests))
+            (requests::chart(report, &application.judged.requests))
             (table(None, &["Time", "Event", "Your application"], events))
             section.cards { @for measure in measures { (card(measure, report.verdict)) } }
             (table(None, &[], rows))
-            @if let Some(output) = application.output.as_ref().filter(|it| !it.is_empty()) {
+            @if let Some(output) = application.log.output.as_ref().filter(|it| !it.is_empty()) {
                 details { summary { "The end of its output" } pre.wide { (output) } }
             }
         }

@@ -186,12 +186,14 @@ impl Report {
             || self
                 .application
                 .as_ref()
-                .is_some_and(|it| it.summary.contains(sentence))
+                .is_some_and(|it| it.judged.summary.contains(sentence))
     }
 
     /// The claims about the application.
     pub fn claims(&self) -> &[ClaimResult] {
-        self.application.as_ref().map_or(&[], |it| &it.claims)
+        self.application
+            .as_ref()
+            .map_or(&[], |it| &it.judged.claims)
     }
 
     fn is_in_claims(&self, sentence: &str) -> bool {

@@ -1,7 +1,7 @@
 //! Turns figures with a target into checks, and says which have none. Pure.
 
 use crate::{
-    application::{APP_RTO, ApplicationReport},
+    application::{APP_RTO, ApplicationLog},
     checks::Check,
     definition::Time,
     figures::{CONTROL_RTO, CRYPTO_RTO, FAILED_CALLS, Measure, P99, Phase, RPO, Unit, phase_of},
@@ -25,7 +25,9 @@ pub struct Evidence<'a> {
     /// What they felt of each fault.
     pub disturbances: &'a [Disturbance],
     /// The probes of the user's application.
-    pub application: Option<&'a ApplicationReport>,
+    pub application: Option<&'a ApplicationLog>,
+    /// Whether it served again only because a fault ended.
+    pub needed_fault_to_end: bool,
     /// The stalls of the machine.
     pub stalls: &'a [Stall],
 }
@@ -128,9 +130,7 @@ pub fn withdraw_unearned(
         let was_rescued = match measure.name {
             CRYPTO_RTO => faults.iter().any(|it| it.calls.values().any(needed_return)),
             CONTROL_RTO => faults.iter().any(|it| needed_return(&it.changes)),
-            APP_RTO => evidence
-                .application
-                .is_some_and(ApplicationReport::needed_fault_to_end),
+            APP_RTO => evidence.needed_fault_to_end,
             _ => continue,
         };
         if was_rescued || is_calm {
@@ -276,13 +276,14 @@ mod tests {
                 (at(2_000), at(3_000), true),
             ]
         };
-        let application = crate::application::report::tests::report(&Vec::from_iter(
+        let application = crate::application::log::tests::report(&Vec::from_iter(
             starts_s.iter().flat_map(outage),
         ));
         let evidence = Evidence {
             requests: &[],
             disturbances: &[],
             application: Some(&application),
+            needed_fault_to_end: false,
             stalls: &[Stall {
                 from_ms: 30_000,
                 to_ms: 32_000,

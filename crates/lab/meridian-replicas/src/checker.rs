@@ -2,7 +2,12 @@
 
 use kms_admin::{access_model, operator::Operator};
 use kms_client::CallError;
-use kms_failover::{Cause, RefusedRequest, deployment::Deployment, explain};
+use kms_failover::{
+    Cause, RefusedRequest,
+    deployment::Deployment,
+    explain,
+    outage::{Obstacle, ObstacleKind},
+};
 use kms_types::{KeyId, Region};
 use meridian_local::key_use::{CallerId, KeyRequest, KeyUse, encrypts};
 use std::{
@@ -11,7 +16,7 @@ use std::{
 };
 
 use crate::{
-    Obstacle, ObstacleKind, RegionAccess,
+    RegionAccess,
     request::{Response, decryption, without_alias},
 };
 

@@ -4,9 +4,7 @@
 //! A real request decides whether it could. `kms-failover` only explains a refusal.
 
 mod checker;
-mod obstacle;
 mod request;
 
 pub use checker::ReplicaChecker;
-pub use obstacle::{Obstacle, ObstacleKind};
 pub use request::{Decryption, RegionAccess};

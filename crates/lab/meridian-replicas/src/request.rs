@@ -4,6 +4,7 @@ use kms_client::{
     AwsEnvironment, CallError, Client, Credentials, Endpoint, Service,
     service::{KMS, STS},
 };
+use kms_failover::outage::Obstacle;
 use kms_types::{KeyArn, Region};
 use meridian_local::{
     client::USER_AGENT,
@@ -18,8 +19,6 @@ use std::{
     sync::LazyLock,
     time::Duration,
 };
-
-use crate::Obstacle;
 
 /// The nodes of a local cluster evaluate its requests as those of the caller that they name.
 const IMPERSONATING_KEY_ID: &str = "meridian-data-check";

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The twin uses the judge directly, `status --if-lost` through [`callers`], and drills and
-//! `meridian test` through [`explain`].
+//! `meridian test` through [`explain`] and [`outage`].
 
 pub mod account;
 pub mod callers;
@@ -19,6 +19,7 @@ pub mod grouping;
 pub mod json;
 pub mod judge;
 pub mod mend;
+pub mod outage;
 pub mod record;
 pub mod replicas;
 pub mod risk;

@@ -2,19 +2,23 @@
 
 use meridian_local::error::io_error;
 use meridian_runner::{Environment, profiles};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    APP_ID_VARIABLE, Application, Claim, START_TIMEOUT,
+    APP_ID_VARIABLE, Application, START_TIMEOUT,
     evidence::CHECK_ID,
+    log::{CommandRun, RegionReturn, RestartAttempt},
     probe::Probe,
     probing::PROBE_INTERVAL,
     process::{MAX_ERROR_LINES, quoted, result_of, run},
     recovery::Sample,
-    report::{CommandRun, RegionReturn, RestartAttempt},
 };
-use crate::{definition::Time, error::Error, ground::Ground};
+use crate::{
+    definition::{Claim, Time},
+    error::Error,
+    ground::Ground,
+};
 
 const FAILOVER_ID: &str = "meridian-failover";
 /// After a failure, the check must succeed this often in a row, so that it does not pass by luck.
@@ -283,8 +287,12 @@ impl Application {
         })
     }
 
-    /// Starts the command, if there is one, and waits until a probe succeeds.
-    pub(super) async fn launch(&mut self, probe: &mut Probe, limit: Time) -> Result<(), String> {
+    /// Starts the command, if there is one, and returns when the first successful probe began.
+    pub(super) async fn launch(
+        &mut self,
+        probe: &mut Probe,
+        limit: Time,
+    ) -> Result<Instant, String> {
         let command = self.plan.command.as_ref();
         *self.process.get_mut() = command
             .map(|it| self.launcher.spawn(it, &self.environment))
@@ -332,7 +340,7 @@ impl Application {
 }
 
 /// Probes for `left_ms`, which is what remains of `limit`.
-async fn await_success(probe: &mut Probe, left_ms: u64, limit: Time) -> Result<(), String> {
+async fn await_success(probe: &mut Probe, left_ms: u64, limit: Time) -> Result<Instant, String> {
     let mut last = if probe.is_active() {
         "no response"
     } else {
@@ -340,8 +348,11 @@ async fn await_success(probe: &mut Probe, left_ms: u64, limit: Time) -> Result<(
     }
     .to_owned();
     let probing = async {
-        while let Err(error) = probe.check().await.1 {
-            last = error;
+        loop {
+            match probe.check().await {
+                (started, Ok(())) => return started,
+                (_, Err(error)) => last = error,
+            }
             sleep(PROBE_INTERVAL).await;
         }
     };

@@ -63,27 +63,18 @@ impl ContextLog {
         }
     }
 
-    /// Returns each operation with a job that may have stayed in the lost Region, and the reason.
-    /// `kinds` has the starts of the losses of each kind of steady fault.
-    pub(super) fn doubts(&self, kinds: &[BTreeSet<u64>]) -> Vec<(&str, String)> {
+    /// Returns each operation with a job that may have stayed in the lost Region, and a pair of
+    /// its context unless that was not recorded. `kinds` has the starts of the losses of each kind
+    /// of steady fault.
+    pub(super) fn doubts(&self, kinds: &[BTreeSet<u64>]) -> Vec<(&String, Option<&String>)> {
         let doubts = self.0.iter().filter_map(|(operation, pairs)| {
             // An operation that no survivor served at all is an unmet request.
             let mut served = kinds
                 .iter()
                 .filter(|kind| pairs.values().any(|it| !it.served_in.is_disjoint(kind)));
             let stuck = served.find_map(|kind| pairs.iter().find(|(_, it)| it.is_stuck_in(kind)));
-            let reason = match stuck {
-                Some((pair, _)) => format!(
-                    "No other Region served the application's {operation} with the encryption \
-                     context {pair}; check that nothing depends on that"
-                ),
-                None if pairs.contains_key(UNRECORDED) => format!(
-                    "The encryption contexts of the application's {operation} exceed what a drill \
-                     records; check that each job with a context of its own fails over"
-                ),
-                None => return None,
-            };
-            Some((operation.as_str(), reason))
+            let pair = stuck.map(|(pair, _)| pair);
+            (pair.is_some() || pairs.contains_key(UNRECORDED)).then_some((operation, pair))
         });
         doubts.collect()
     }

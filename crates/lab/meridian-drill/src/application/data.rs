@@ -1,13 +1,14 @@
 //! The application's ciphertexts, and which of them it could read without a Region. Pure.
 
 use kms_failover::Cause;
+use kms_failover::outage::{Obstacle, ObstacleKind};
 use kms_types::{KeyArn, KeyId, Region};
 use meridian_local::key_use::{CallerId, KeyUse};
-use meridian_replicas::{Decryption, Obstacle, ObstacleKind};
+use meridian_replicas::Decryption;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::{cause::Finding, earlier::needs_kms_to_verify, requests::RegionLoss};
+use super::{earlier::needs_kms_to_verify, requests::RegionLoss};
 
 const MAX_PER_KEY: usize = 1_000;
 const MAX_CIPHERTEXTS: usize = 10_000;
@@ -104,12 +105,6 @@ pub(super) struct OutageWrites {
     /// Why the returned Region cannot read some of them.
     pub(super) obstacle: Option<KeyObstacle>,
     pub(super) has_unchecked: bool,
-}
-
-impl KeyObstacle {
-    pub(super) fn finding(&self) -> Finding {
-        Finding::of_obstacle(&self.obstacle).about(&self.names)
-    }
 }
 
 enum Readability<'a> {

@@ -4,9 +4,10 @@
 
 use kms_admin::operator::Operator;
 use kms_client::CallError;
+use kms_failover::outage::Obstacle;
 use kms_types::Region;
 use meridian_local::layout::{Cluster, DataDir};
-use meridian_replicas::{Obstacle, RegionAccess, ReplicaChecker};
+use meridian_replicas::{RegionAccess, ReplicaChecker};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
 };
 
@@ -17,6 +18,7 @@ use super::{
     data::DataLedger,
     earlier::{DataHistory, Read},
     identity::Identities,
+    log::CommandRun,
     refusals::{Refusal, Refusals},
     requests::{RegionLoss, RequestLog, RequestSource, loss_at},
 };
@@ -56,6 +58,12 @@ pub struct GatewayEvidence {
     pub(super) gap: Option<String>,
     /// The end of the setup; absent without an application.
     pub(super) application_from_ms: Option<u64>,
+    /// The application's first successful probe.
+    #[serde(default)]
+    pub(super) first_probe: Option<Range<u64>>,
+    /// The run of its check before any fault.
+    #[serde(default)]
+    pub(super) first_check: Option<CommandRun>,
     /// The end of each `run` step, by its app id.
     command_ends: BTreeMap<String, u64>,
     /// Whether other programs may use the cluster.
@@ -111,6 +119,11 @@ impl GatewayEvidence {
         self.requests
             .of(RequestSource::Runbook)
             .any(|it| it.has_succeeded() && may_write(&it.target.operation))
+    }
+
+    /// Whether a request arrived while the command ran.
+    pub(super) fn is_during(&self, command: &CommandRun, at_ms: u64) -> bool {
+        (command.from_ms..=command.to_ms + self.max_delay_ms).contains(&at_ms)
     }
 
     /// Returns the keys under which a lost Region wrote the data of these reads.

@@ -1,11 +1,12 @@
 //! Decides whether an outage has outlasted the application's caches and sessions. Pure.
 
+use kms_failover::outage::{CacheState, KeyJob, KeyTraffic};
 use meridian_local::{key_use::uses_key, recording::SHORT_SESSION_MS};
-use std::collections::BTreeSet;
 
 use super::{
     evidence::GatewayEvidence,
-    report::{CommandRun, RestartAttempt},
+    log::{CommandRun, RestartAttempt},
+    recovery::Sample,
     requests::{RegionLoss, RequestSource, UserRequest, loss_at},
 };
 use crate::timeline::FaultWindow;
@@ -14,9 +15,18 @@ use crate::timeline::FaultWindow;
 /// empties its caches and lets it choose its Region anew, which a real outage would not do.
 pub(super) struct HeldOutage<'a> {
     evidence: &'a GatewayEvidence,
-    checks: &'a [CommandRun],
+    commands: UserCommands<'a>,
     faults: &'a [FaultWindow],
     losses: Vec<RegionLoss>,
+}
+
+/// The runs of the user's commands.
+pub(super) struct UserCommands<'a> {
+    /// Empty without a probe.
+    pub(super) probes: &'a [Sample],
+    pub(super) restarts: &'a [RestartAttempt],
+    pub(super) checks: &'a [CommandRun],
+    pub(super) failover: Option<&'a CommandRun>,
 }
 
 /// What became of the application's own session in that time.
@@ -35,11 +45,10 @@ impl<'a> HeldOutage<'a> {
     pub(super) fn new(
         evidence: &'a GatewayEvidence,
         faults: &'a [FaultWindow],
-        restarts: &[RestartAttempt],
-        checks: &'a [CommandRun],
+        commands: UserCommands<'a>,
         now_ms: u64,
     ) -> Self {
-        let mut starts = restarts.iter().map(|it| it.from_ms);
+        let mut starts = commands.restarts.iter().map(|it| it.from_ms);
         let end_ms = starts.find(|ms| loss_at(&evidence.losses, *ms).is_some());
         let mut losses = evidence.steady_losses(faults, now_ms);
         for loss in &mut losses {
@@ -48,7 +57,7 @@ impl<'a> HeldOutage<'a> {
         losses.retain(|it| it.from_ms < it.to_ms);
         Self {
             evidence,
-            checks,
+            commands,
             faults,
             losses,
         }
@@ -63,37 +72,99 @@ impl<'a> HeldOutage<'a> {
         lengths.max().unwrap_or(0)
     }
 
-    /// Whether, in each kind of fault, a survivor has served a cryptographic request that no check
-    /// has caused. A program may fail over on an error, but not on a timeout.
-    ///
-    /// After a `failover` command, the kind does not matter while the program stays in a survivor.
-    pub(super) fn has_reached_survivor(&self, failover: Option<&CommandRun>) -> bool {
-        let is_in_check = |at_ms| {
-            let mut checks = self.checks.iter();
-            checks.any(|it| (it.from_ms..=it.to_ms + self.evidence.max_delay_ms).contains(&at_ms))
+    /// Returns the least that any kind of fault has shown. A program may fail over on an error, but
+    /// not on a timeout.
+    pub(super) fn caches(&self) -> CacheState {
+        let states = self.losses.iter().map(|loss| self.best_like(loss));
+        states.min().unwrap_or(CacheState::Unreached)
+    }
+
+    /// Whether the present outage may show more about its caches by lasting up to `limit_ms`.
+    pub(super) fn may_outlast_cache(&self, limit_ms: u64) -> bool {
+        let Some(present) = self.losses.last() else {
+            return false;
         };
-        let kind = |loss: &RegionLoss| {
-            let middle_ms = loss.from_ms.midpoint(loss.to_ms);
-            let fault = self.faults.iter().rfind(|it| it.is_active_at(middle_ms));
-            fault.map(|it| &it.what)
+        let mut exhausted = self
+            .losses
+            .iter()
+            .filter(|it| it.to_ms - it.from_ms >= limit_ms);
+        let leaves_hope = |loss: &RegionLoss| {
+            self.kind(loss) != self.kind(present) && self.best_like(loss) >= CacheState::Moved(None)
         };
-        let reached = self.losses.iter().filter(|loss| {
-            let served = self.evidence.served_in(RequestSource::Application, loss);
-            served
-                .iter()
-                .any(|it| uses_key(&it.target.operation) && !is_in_check(it.at_ms))
+        exhausted.all(leaves_hope) && self.best_like(present) < CacheState::Outlasted
+    }
+
+    /// Returns the most that the faults of this one's kind have shown. After a `failover` command,
+    /// the kind does not matter while the program stays in a survivor.
+    fn best_like(&self, loss: &RegionLoss) -> CacheState {
+        let last_use = self
+            .uses()
+            .filter(|it| it.at_ms < loss.to_ms)
+            .max_by_key(|it| it.at_ms);
+        let was_moved = self
+            .commands
+            .failover
+            .is_some_and(|it| it.to_ms < loss.from_ms)
+            && last_use.is_some_and(|it| loss.survivors.contains(&it.target.region));
+        let alike = self
+            .losses
+            .iter()
+            .filter(|it| was_moved || self.kind(it) == self.kind(loss));
+        let states = alike.map(|it| self.caches_in(it));
+        states.max().unwrap_or(CacheState::Unreached)
+    }
+
+    fn kind(&self, loss: &RegionLoss) -> Option<&String> {
+        let middle_ms = loss.from_ms.midpoint(loss.to_ms);
+        let fault = self.faults.iter().rfind(|it| it.is_active_at(middle_ms));
+        fault.map(|it| &it.what)
+    }
+
+    fn caches_in(&self, loss: &RegionLoss) -> CacheState {
+        let evidence = self.evidence;
+        let traffic = |request: &'a UserRequest| {
+            let mut checks = self.commands.checks.iter().chain(&evidence.first_check);
+            let mut restarts = self.commands.restarts.iter();
+            let is_own = uses_key(&request.target.operation)
+                && !checks.any(|it| evidence.is_during(it, request.at_ms));
+            is_own.then(|| KeyTraffic {
+                job: KeyJob {
+                    operation: request.target.operation.clone(),
+                    key: request.key_name().to_owned(),
+                },
+                purpose: request.purpose(),
+                is_to_lost_region: loss.lost.contains(&request.target.region),
+                is_at_start: evidence
+                    .first_probe
+                    .as_ref()
+                    .is_none_or(|it| request.at_ms < it.start)
+                    || restarts.any(|it| (it.from_ms..=it.to_ms).contains(&request.at_ms)),
+                count: request.count,
+            })
+        };
+        let calm_ms = evidence.losses.first().map_or(0, |it| it.from_ms);
+        let before = self
+            .uses()
+            .filter(|it| it.at_ms < calm_ms && it.has_succeeded());
+        let failed = self.uses().filter(|it| {
+            it.has_failed() && loss.contains(it.at_ms) && loss.lost.contains(&it.target.region)
         });
-        let reached = BTreeSet::from_iter(reached.map(kind));
-        let was_moved = |loss: &RegionLoss| {
-            let own = self.evidence.requests.of(RequestSource::Application);
-            let uses = own.filter(|it| uses_key(&it.target.operation) && it.at_ms < loss.to_ms);
-            failover.is_some_and(|it| it.to_ms < loss.from_ms)
-                && uses
-                    .max_by_key(|it| it.at_ms)
-                    .is_some_and(|it| loss.survivors.contains(&it.target.region))
-        };
-        let is_covered = |loss: &RegionLoss| reached.contains(&kind(loss)) || was_moved(loss);
-        !reached.is_empty() && self.losses.iter().all(is_covered)
+        let during = failed.chain(evidence.served_in(RequestSource::Application, loss));
+        let probes = self
+            .commands
+            .probes
+            .iter()
+            .filter(|it| it.error.is_none() && loss.contains(it.to_ms));
+        CacheState::of(
+            &Vec::from_iter(before.filter_map(traffic)),
+            &Vec::from_iter(during.filter_map(traffic)),
+            probes.count() as u64,
+        )
+    }
+
+    fn uses(&self) -> impl Iterator<Item = &'a UserRequest> + use<'a> {
+        let own = self.evidence.requests.of(RequestSource::Application);
+        own.filter(|it| uses_key(&it.target.operation))
     }
 
     pub(super) fn renewal(&self, rto_ms: Option<u64>) -> Renewal<'a> {

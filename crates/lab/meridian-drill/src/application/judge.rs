@@ -5,41 +5,38 @@ mod claim_tests;
 mod comeback;
 mod commands;
 mod dependencies;
+mod diagnosis;
 mod proof;
 mod readability;
 #[cfg(test)]
 mod recorded_tests;
+pub(super) mod statement;
 #[cfg(test)]
 mod tests;
 
-use kms_os::table::escape_text;
-use kms_types::Region;
+use kms_failover::outage::FailureCause;
 use meridian_local::call_fault::key_name;
 use meridian_report::Verdict::{self, Failed, Inconclusive, Passed};
+use serde::Serialize;
 use std::{collections::BTreeSet, ops::Range};
 
 use super::{
-    cause::{FailureCause, Finding},
-    claims::{self, Claim, ClaimResult},
     data::DataReport,
-    diagnosis::{MIN_HANG_MS, diagnose},
     evidence::GatewayEvidence,
-    hold::HeldOutage,
+    hold::{HeldOutage, UserCommands},
+    log::{ApplicationLog, CommandRun},
     recovery::{FaultRecovery, RecoveryState, recoveries, without_stalls},
-    report::{ApplicationReport, CommandRun, ProbeLatency},
     requests::{RequestBucket, RequestSource, loss_at},
     unmet::UnmetRequest,
 };
 use crate::{
-    checks::{Check, Checks},
-    definition::{ApplicationPlan, Targets, Time},
+    definition::{ApplicationPlan, Claim, Targets, Time},
     stalls::Stall,
-    targets::SHORTENED,
     timeline::FaultWindow,
-    wording::time,
 };
+use diagnosis::{MIN_HANG_MS, diagnose};
+use statement::{CauseFound, CheckKind, SkippedTarget, Statement};
 
-const WARNING: &str = "WARNING: ";
 const MAX_FINDINGS: usize = 10;
 
 /// Everything that the verdict depends on.
@@ -47,7 +44,7 @@ pub struct RecordedRun<'a> {
     /// The application's commands, and what the user wants shown.
     pub plan: &'a ApplicationPlan,
     /// The application's probes and restarts.
-    pub application: Option<&'a ApplicationReport>,
+    pub application: Option<&'a ApplicationLog>,
     /// The requests and ciphertexts, or why the drill could not see them.
     pub evidence: Result<&'a GatewayEvidence, &'a str>,
     /// Every fault.
@@ -68,43 +65,74 @@ pub struct RecordedRun<'a> {
     pub end_ms: u64,
 }
 
-/// The result.
+/// The result, without any wording.
 #[derive(Debug, Default)]
 pub struct Judgement {
     /// They decide the drill's verdict.
-    pub checks: Vec<Check>,
-    /// Problems that no target covers. The summary has them too.
-    pub warnings: Vec<String>,
-    /// The targets that were not judged, each with the reason.
-    pub not_judged: Vec<(String, &'static str)>,
-    /// The sentences of the headline.
-    pub summary: Vec<String>,
-    /// Those that it begins with.
-    problems: Vec<String>,
-    /// Those that follow them.
-    cautions: Vec<String>,
-    /// The table of claims.
-    pub claims: Vec<ClaimResult>,
+    pub(super) checks: Vec<(CheckKind, Verdict, Statement)>,
+    /// What the headline begins with.
+    pub(super) problems: Vec<Statement>,
+    /// Problems that no check covers.
+    pub(super) warnings: Vec<Statement>,
+    pub(super) skipped: Vec<SkippedTarget>,
+    pub(super) claims: Vec<JudgedClaim>,
     /// What refutes a claim, or keeps it from being shown.
-    objections: Vec<(Claim, Verdict, String)>,
-    /// Who the application was.
-    pub identities: Vec<String>,
-    /// The services that it has called.
-    pub services: BTreeSet<String>,
-    /// How long its probes took.
-    pub latency: Option<ProbeLatency>,
-    /// Whether its RTO says nothing, because it served again only after a fault had ended.
+    objections: Vec<(Claim, Verdict, Statement)>,
+    pub(super) findings: Vec<CauseFound>,
+    pub(super) identities: Vec<String>,
+    pub(super) services: BTreeSet<String>,
+    pub(super) latency: Option<ProbeLatency>,
+    pub(super) is_on_deployment: bool,
+    /// The requests of other programs.
+    pub(super) ignored_requests: u64,
+    pub(super) requests: Vec<RequestBucket>,
+    pub(super) recovery: Vec<FaultRecovery>,
+    pub(super) data: Vec<DataReport>,
+    pub(super) unmet: Vec<UnmetRequest>,
+    /// Whether the application's RTO says nothing, because it served again only after a fault.
     pub is_rto_unearned: bool,
-    /// Its requests over time.
-    pub requests: Vec<RequestBucket>,
-    /// Causes and fixes.
-    pub findings: Vec<Finding>,
-    /// The application during each fault.
-    pub recovery: Vec<FaultRecovery>,
-    /// Its data without each lost Region.
-    pub data: Vec<DataReport>,
-    /// What needed a lost Region.
-    pub unmet: Vec<UnmetRequest>,
+}
+
+#[derive(Debug)]
+pub(super) struct JudgedClaim {
+    pub(super) claim: Claim,
+    pub(super) state: ClaimState,
+    pub(super) is_waived: bool,
+    pub(super) evidence: Statement,
+}
+
+/// What the drill has found of a claim.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ClaimState {
+    /// The application itself did it, in each kind of steady fault.
+    Shown,
+    /// It did not, or could not.
+    Refuted,
+    /// The drill has seen neither.
+    NotChecked,
+    /// The application does nothing that it is about.
+    NotApplicable,
+}
+
+impl ClaimState {
+    /// Returns the verdict that it stands for, unless the claim is waived.
+    pub fn verdict(self) -> Verdict {
+        match self {
+            Self::Shown | Self::NotApplicable => Passed,
+            Self::Refuted => Failed,
+            Self::NotChecked => Inconclusive,
+        }
+    }
+}
+
+/// The median time of a successful probe.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct ProbeLatency {
+    /// Before the first fault.
+    pub before_ms: u64,
+    /// In the steady fault in which it was longest.
+    pub during_ms: u64,
 }
 
 /// Judges a run that has reached its final checks.
@@ -128,11 +156,6 @@ pub fn judge(run: &RecordedRun<'_>) -> Judgement {
         }
         None => judgement.judge_absence(run),
     }
-    let first = judgement
-        .problems
-        .drain(..)
-        .chain(judgement.cautions.drain(..));
-    judgement.summary.splice(..0, first);
     judgement
 }
 
@@ -178,14 +201,23 @@ impl RecordedRun<'_> {
     /// Absent if no Region was lost.
     fn held_outage(&self) -> Option<HeldOutage<'_>> {
         let evidence = self.evidence.ok().filter(|it| !it.losses.is_empty())?;
-        let ApplicationReport {
-            restarts, checks, ..
+        let ApplicationLog {
+            restarts,
+            checks,
+            samples,
+            failover,
+            ..
         } = self.application?;
+        let commands = UserCommands {
+            probes: if self.plan.has_probe() { samples } else { &[] },
+            restarts,
+            checks,
+            failover: failover.as_ref(),
+        };
         Some(HeldOutage::new(
             evidence,
             self.faults,
-            restarts,
-            checks,
+            commands,
             self.end_ms,
         ))
     }
@@ -225,7 +257,7 @@ impl RecordedRun<'_> {
 }
 
 impl Judgement {
-    fn judge_recovery(&mut self, run: &RecordedRun<'_>, application: &ApplicationReport) {
+    fn judge_recovery(&mut self, run: &RecordedRun<'_>, application: &ApplicationLog) {
         let rto_ms = run.rto_ms();
         let samples = &application.samples;
         // What follows a failed restart is judged and explained with that.
@@ -249,23 +281,14 @@ impl Judgement {
                 Failed => 0,
             })
             .cloned();
-        let mut sentence = match &worst {
-            None => "The drill saw no fault that your application could recover from".to_owned(),
+        let mut statement = match &worst {
+            None => Statement::NoFault,
             Some(_) if verdict == Passed && !run.plan.has_probe() => {
-                "Some KMS requests of your application succeeded during every fault".to_owned()
+                Statement::SomeRequestsSucceeded
             }
-            Some(it) if it.state == RecoveryState::Unaffected => {
-                "Your application kept serving during every fault".to_owned()
-            }
-            Some(it) if verdict == Passed => format!(
-                "Your application recovered within {} while each fault lasted",
-                time(it.took_ms)
-            ),
-            Some(it) => format!(
-                "During the fault \"{}\", your application {}",
-                it.fault,
-                it.in_words()
-            ),
+            Some(it) if it.state == RecoveryState::Unaffected => Statement::KeptServing,
+            Some(it) if verdict == Passed => Statement::RecoveredWithin { ms: it.took_ms },
+            Some(it) => Statement::DuringFault(it.clone()),
         };
         let is_certain = worst
             .as_ref()
@@ -273,30 +296,28 @@ impl Judgement {
         let is_excused = verdict_of(&at_best) < verdict && !is_certain;
         if is_excused {
             verdict = Inconclusive;
-            sentence += "; the machine was too slow to judge this";
+            statement = Statement::MachineTooSlow(statement.into());
         } else if verdict == Inconclusive
             && worst.is_some()
             && run.targets.app_recovery == Some(true)
         {
-            sentence += "; a longer fault would decide the target";
+            statement = Statement::NeedsLongerFault(statement.into());
         }
         let is_refuted = verdict == Failed && (rto_ms.is_some() || !run.is_shortened);
         if is_refuted {
-            self.object(Claim::Serving, Failed, &sentence);
+            self.object(Claim::Serving, Failed, &statement);
         } else if run.is_shortened {
-            let sentence = "The faults were shortened; omit --quick and --duration";
-            self.object(Claim::Serving, Inconclusive, sentence);
+            self.object(Claim::Serving, Inconclusive, &Statement::Shortened);
         } else if verdict == Inconclusive && worst.is_some() {
-            self.object(Claim::Serving, Inconclusive, &sentence);
+            self.object(Claim::Serving, Inconclusive, &statement);
         }
         let mut is_required = run.targets.app_recovery == Some(true);
         if failed_restart.is_some() && verdict != Failed {
-            return self
-                .not_judged
-                .extend(is_required.then(|| ("app recovery".to_owned(), "the restart failed")));
+            let skipped = is_required.then_some(SkippedTarget::RecoveryAfterFailedRestart);
+            return self.skipped.extend(skipped);
         }
         if is_required && run.is_shortened && (verdict != Failed || rto_ms.is_none()) {
-            self.not_judged.push(("app recovery".to_owned(), SHORTENED));
+            self.skipped.push(SkippedTarget::RecoveryInShortenedDrill);
             is_required = false;
         }
         // Shortened faults are often over before a probe is.
@@ -304,9 +325,9 @@ impl Judgement {
             |it: &FaultRecovery| !run.is_shortened || it.state != RecoveryState::Unobserved;
         if is_required || !is_refuted && worst.as_ref().is_some_and(is_telling) {
             self.conclude(
-                is_required.then_some("target: app recovery"),
+                is_required.then_some(CheckKind::RecoveryTarget),
                 verdict,
-                sentence,
+                statement,
             );
         }
         let has_too_many = run
@@ -316,12 +337,11 @@ impl Judgement {
         let is_too_slow =
             rto_ms.is_some_and(|limit| application.rto_ms.is_none_or(|ms| ms > limit));
         if verdict == Passed && (has_too_many || is_too_slow) {
-            let longest = application.rto_ms.map_or("endless".to_owned(), time);
-            self.problems.push(format!(
-                "Your application missed a target: {} of {} probes failed, and its longest wait \
-                 for a success was {longest}.",
-                application.errors, application.probes
-            ));
+            self.problems.push(Statement::MissedTarget {
+                errors: application.errors,
+                probes: application.probes,
+                rto_ms: application.rto_ms,
+            });
         }
         let is_bad = |it: &FaultRecovery| {
             verdict == Failed
@@ -353,47 +373,38 @@ impl Judgement {
             .iter()
             .filter_map(|it| it.had_ended.as_ref());
         if let Some(how) = exits.next().or(application.ended.as_ref()) {
-            self.add_finding(FailureCause::Crash.because(format!("it ended with {how}")));
+            self.add_cause(FailureCause::Crash, Statement::Ended(how.clone()));
         }
     }
 
     /// Adds the checks that hold whatever the targets are, and sums up.
-    fn judge_end(&mut self, run: &RecordedRun<'_>, application: &ApplicationReport) {
-        let mut checks = Checks::default();
-        application.judge(&mut checks);
-        self.checks.extend(checks.into_list());
+    fn judge_end(&mut self, run: &RecordedRun<'_>, application: &ApplicationLog) {
+        let of = |holds| if holds { Passed } else { Failed };
+        let ApplicationLog { errors, probes, .. } = *application;
+        let end = application.ended.clone();
+        let works = of(application.rto_ms.is_some() && end.is_none());
+        let end = end.map_or(Statement::FailedProbes { errors, probes }, Statement::Ended);
+        self.checks.push((CheckKind::WorksInTheEnd, works, end));
+        // Otherwise an application that uses another endpoint would pass every drill.
+        self.checks.extend(application.kms_calls.map(|calls| {
+            (
+                CheckKind::UsesCluster,
+                of(calls > 0),
+                Statement::KmsRequests(calls),
+            )
+        }));
         self.is_rto_unearned = run.targets.app_recovery == Some(true)
             && (self.recovery.iter().any(FaultRecovery::needed_fault_to_end)
                 || application.restarts.iter().any(|it| it.error.is_some()));
         self.latency = self.probe_latency(run, application);
-        self.summary.extend(self.latency.map(|it| {
-            let [before, during] = [it.before_ms, it.during_ms].map(time);
-            format!("A probe took {before} before the fault, and {during} during it.")
-        }));
         if let Ok(evidence) = run.evidence {
             let own = evidence.requests.of(RequestSource::Application);
             self.services = own.map(|it| it.target.service.clone()).collect();
         }
-        if !self.services.is_empty() {
-            let names = Vec::from_iter(self.services.iter().map(|it| escape_text(it)));
-            self.summary
-                .push(format!("The drill saw it call {}.", names.join(", ")));
-        }
-        if run.is_on_deployment {
-            let scope = "On a deployment, the verdict covers only the probe and the check.";
-            self.summary.push(scope.to_owned());
-        }
-        let claims = claims::in_words(&self.claims);
-        self.summary.push(format!("{}{claims}.", claims::SUMMARY));
+        self.is_on_deployment = run.is_on_deployment;
     }
 
-    /// Without an application, the causes are those of the runbook.
     fn judge_absence(&mut self, run: &RecordedRun<'_>) {
-        let advice = self
-            .findings
-            .iter()
-            .map(|it| format!("{}. {}", it.detail, it.fix));
-        self.warnings.extend(advice);
         let Targets {
             app_rto,
             app_errors,
@@ -401,15 +412,14 @@ impl Judgement {
             ..
         } = run.targets;
         if app_rto.is_some() || app_unreadable.or(*app_errors).is_some() {
-            self.not_judged
-                .push(("app recovery".to_owned(), "there is no application"));
+            self.skipped.push(SkippedTarget::RecoveryWithoutApplication);
         }
     }
 
     fn probe_latency(
         &self,
         run: &RecordedRun<'_>,
-        application: &ApplicationReport,
+        application: &ApplicationLog,
     ) -> Option<ProbeLatency> {
         let median = |period: Range<u64>| {
             let good = application.samples.iter().filter(|it| {
@@ -449,36 +459,33 @@ impl Judgement {
     }
 
     /// Notes what refutes a claim (`Failed`), or keeps it from being shown (`Inconclusive`).
-    fn object(&mut self, claim: Claim, verdict: Verdict, sentence: &str) {
+    fn object(&mut self, claim: Claim, verdict: Verdict, statement: &Statement) {
         if verdict != Passed {
-            self.objections
-                .push((claim, verdict, escape_text(sentence.trim_end_matches('.'))));
+            self.objections.push((claim, verdict, statement.clone()));
         }
     }
 
-    /// States a result. Without a check of this name, a bad one is only a warning.
-    fn conclude(&mut self, name: Option<&str>, verdict: Verdict, sentence: String) {
-        let sentence = escape_text(sentence.trim_end_matches('.'));
-        match name {
-            Some(name) => self.checks.push(Check {
-                outcome: verdict,
-                ..Check::new(name, verdict == Passed, &sentence)
-            }),
-            None if verdict == Passed => {}
-            None => {
-                self.cautions.push(format!("{WARNING}{sentence}."));
-                return self.warnings.push(sentence);
-            }
-        }
-        if verdict != Passed {
-            self.problems.push(sentence + ".");
+    /// Keeps a claim from being shown, and warns even if it is waived.
+    fn doubt(&mut self, claim: Claim, statement: Statement) {
+        self.object(claim, Inconclusive, &statement);
+        self.warnings.push(statement);
+    }
+
+    /// States a result. Without a check, a bad one is only a warning.
+    fn conclude(&mut self, check: Option<CheckKind>, verdict: Verdict, statement: Statement) {
+        self.checks
+            .extend(check.map(|kind| (kind, verdict, statement.clone())));
+        match check {
+            _ if verdict == Passed => {}
+            Some(_) => self.problems.push(statement),
+            None => self.warnings.push(statement),
         }
     }
 
     fn explain(
         &mut self,
         run: &RecordedRun<'_>,
-        application: &ApplicationReport,
+        application: &ApplicationLog,
         period: Range<u64>,
         has_relapsed: bool,
     ) {
@@ -503,29 +510,24 @@ impl Judgement {
         });
         let found = found.unwrap_or_default();
         if found.is_empty() && self.findings.is_empty() {
-            let error = probes
-                .filter_map(|it| it.error.as_deref())
-                .next()
-                .unwrap_or("no response");
-            let why = run
-                .evidence
-                .err()
-                .unwrap_or("none of its requests to the cluster failed");
-            self.add_finding(FailureCause::Unexplained.because(format!("{error}; {why}")));
+            let seen = Statement::Unexplained {
+                error: probes.filter_map(|it| it.error.clone()).next(),
+                unseen_because: run.evidence.err().map(str::to_owned),
+            };
+            self.add_cause(FailureCause::Unexplained, seen);
         }
         found.into_iter().for_each(|it| self.add_finding(it));
     }
 
-    fn add_finding(&mut self, mut finding: Finding) {
-        finding.detail = escape_text(&finding.detail);
+    fn add_cause(&mut self, cause: FailureCause, seen: Statement) {
+        self.add_finding(CauseFound::new(cause, seen));
+    }
+
+    fn add_finding(&mut self, finding: CauseFound) {
         if self.findings.len() < MAX_FINDINGS
             && !self.findings.iter().any(|it| it.is_same(&finding))
         {
             self.findings.push(finding);
         }
     }
-}
-
-fn names(regions: &BTreeSet<Region>) -> String {
-    Vec::from_iter(regions.iter().map(Region::as_str)).join(" and ")
 }

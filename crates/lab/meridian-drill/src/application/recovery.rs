@@ -4,10 +4,10 @@ use meridian_report::Verdict;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-use crate::{stalls::Stall, targets::AFTERMATH_MS, timeline::FaultWindow, wording::time};
+use crate::{stalls::Stall, targets::AFTERMATH_MS, timeline::FaultWindow};
 
 /// After a failure, probes must succeed for this long.
-const MIN_STABLE_MS: u64 = 5_000;
+pub(super) const MIN_STABLE_MS: u64 = 5_000;
 /// A probe hangs if it takes twice as long as the slowest successful one, and this much more.
 const HANG_MARGIN_MS: u64 = 1_000;
 /// A shorter period, such as that between two `heal` steps, need not contain a probe.
@@ -214,26 +214,5 @@ impl FaultRecovery {
     /// Whether the application was out of service until the fault ended.
     pub fn needed_fault_to_end(&self) -> bool {
         matches!(self.state, RecoveryState::Down | RecoveryState::Waiting)
-    }
-
-    /// Completes the sentence "Your application ...".
-    pub fn in_words(&self) -> String {
-        let took = time(self.took_ms);
-        match self.state {
-            RecoveryState::Unaffected => "kept serving".to_owned(),
-            RecoveryState::Recovered => format!("recovered after {took}"),
-            RecoveryState::Unconfirmed | RecoveryState::Down if self.relapses > 0 => {
-                format!("did not stay up: it failed again and again for {took}")
-            }
-            RecoveryState::Unconfirmed => format!(
-                "served again after {took}, but the fault ended before that had lasted {}",
-                time(MIN_STABLE_MS)
-            ),
-            RecoveryState::Down => {
-                format!("never recovered: it was down for {took}, until the fault ended")
-            }
-            RecoveryState::Waiting => format!("did not respond for {took}, until the fault ended"),
-            RecoveryState::Unobserved => "completed no probe".to_owned(),
-        }
     }
 }

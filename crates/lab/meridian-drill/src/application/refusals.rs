@@ -1,10 +1,10 @@
 //! The application's requests that KMS has refused, and their explanations. Pure.
 
+use kms_failover::outage::Obstacle;
 use meridian_local::{
     key_use::{CallerId, KeyRequest},
     recording::RequestTarget,
 };
-use meridian_replicas::Obstacle;
 use serde::Serialize;
 
 /// Further kinds of refusal are explained only by their error codes.

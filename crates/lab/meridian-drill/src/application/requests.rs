@@ -227,20 +227,3 @@ pub(super) fn returns_data(target: &RequestTarget) -> bool {
     let reads = ["Get", "BatchGet", "TransactGet", "Query", "Scan", "Execute"];
     reads.iter().any(|it| target.operation.starts_with(it))
 }
-
-/// Returns a phrase such as "Encrypt with alias/orders in us-east-1".
-pub(super) fn describe(target: &RequestTarget) -> String {
-    let RequestTarget {
-        service,
-        operation,
-        region,
-        key,
-    } = target;
-    match key {
-        Some(name) if target.is_emulated() => {
-            format!("{service}:{operation} of {name} in {region}")
-        }
-        Some(key) => format!("{operation} with {key} in {region}"),
-        None => format!("{service}:{operation} in {region}"),
-    }
-}

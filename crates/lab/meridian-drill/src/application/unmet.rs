@@ -8,11 +8,10 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    claims::Claim,
     evidence::GatewayEvidence,
-    requests::{RegionLoss, RequestSource, UserRequest, describe, is_essential, loss_at},
+    requests::{RegionLoss, RequestSource, UserRequest, is_essential, loss_at},
 };
-use crate::{stalls::Stall, timeline::FaultWindow};
+use crate::{definition::Claim, stalls::Stall, timeline::FaultWindow};
 
 /// A program repeats a failed request elsewhere within this time.
 const FAILOVER_MS: u64 = 1_000;
@@ -314,15 +313,6 @@ impl UnmetRequest {
     pub(super) fn claim(&self) -> Option<Claim> {
         let is_needed = self.source == RequestSource::Application && is_essential(&self.target);
         is_needed.then(|| claim_of(&self.target))
-    }
-
-    pub(super) fn in_words(&self) -> String {
-        let owner = if self.source == RequestSource::Runbook {
-            "runbook"
-        } else {
-            "application"
-        };
-        format!("the {owner}'s {}", describe(&self.target))
     }
 }
 

@@ -6,7 +6,7 @@ use meridian_runner::split;
 use serde::Deserialize;
 use std::path::PathBuf;
 
-use crate::{application::Claim, definition::Time};
+use crate::definition::{Claim, Time};
 
 /// The `[application]` table of a drill file, and the flags that override it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Args)]

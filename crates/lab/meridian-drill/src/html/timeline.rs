@@ -152,7 +152,7 @@ fn rows(report: &Report) -> Vec<(String, Vec<Bar>)> {
         rows.push(("shared changes".to_owned(), changes));
     }
     if let Some(application) = &report.application {
-        let bars = application.outages.iter().map(|outage| {
+        let bars = application.log.outages.iter().map(|outage| {
             let length = time(outage.to_ms.saturating_sub(outage.from_ms));
             Bar {
                 from_ms: outage.from_ms,

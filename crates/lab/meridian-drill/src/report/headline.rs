@@ -5,14 +5,20 @@ use meridian_report::Verdict;
 use std::collections::BTreeSet;
 
 use crate::{
-    application::claims, report::Report, targets::without_target, verdict::RunStatus,
+    application::render::{CLAIMS_SUMMARY, claims_in_words},
+    report::Report,
+    targets::without_target,
+    verdict::RunStatus,
     wording::counted,
 };
 
 impl Report {
     /// What the word is about, and what it says nothing about.
     pub fn headline(&self) -> String {
-        let application = self.application.as_ref().map_or("", |it| &it.summary);
+        let application = self
+            .application
+            .as_ref()
+            .map_or("", |it| &it.judged.summary);
         format!("{application}\n{}", self.checks_in_words())
             .trim()
             .to_owned()
@@ -21,7 +27,7 @@ impl Report {
     /// The lines of the headline that the table of claims does not repeat.
     pub fn headline_beside_claims(&self) -> Vec<String> {
         let is_repeated = |line: &str| {
-            line.starts_with(claims::SUMMARY)
+            line.starts_with(CLAIMS_SUMMARY)
                 || self.is_in_claims(line.trim_start_matches("WARNING: ").trim_end_matches('.'))
         };
         self.headline()
@@ -33,7 +39,7 @@ impl Report {
 
     /// Returns the claims that qualify the verdict, as the end of its line.
     pub fn qualification(&self) -> String {
-        match claims::in_words(self.claims()) {
+        match claims_in_words(self.claims()) {
             words if words.is_empty() => words,
             words => format!("; {words}"),
         }

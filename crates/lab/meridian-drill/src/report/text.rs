@@ -121,7 +121,7 @@ impl Report {
                 "Probe",
                 self.application
                     .as_ref()
-                    .map(|it| escape_text(&it.probe))
+                    .map(|it| escape_text(&it.log.probe))
                     .unwrap_or_default(),
             ),
             ("Seed", self.seed.to_string()),
@@ -182,7 +182,7 @@ impl Report {
         let Some(application) = &self.application else {
             return;
         };
-        for finding in &application.findings {
+        for finding in &application.judged.findings {
             let cause = brief(
                 &format!("Cause: {}: {}", finding.cause, finding.detail),
                 "  ",
@@ -195,8 +195,8 @@ impl Report {
             "\n{}",
             Colour::Strong.paint(paint, "Your application")
         );
-        if !application.identities.is_empty() {
-            let line = format!("  Identity: {}", application.identities.join(", "));
+        if !application.judged.identities.is_empty() {
+            let line = format!("  Identity: {}", application.judged.identities.join(", "));
             let _ = writeln!(text, "{}", brief(&line, "    "));
         }
         for (at_ms, what, result) in application.timeline() {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::{
-    application::{APP_RTO, Claim, RecordedRun, judge},
+    application::{APP_RTO, Application, ApplicationReport, RecordedRun, judge, render},
     checks::Check,
     context::Context,
-    definition::RestartApp,
+    definition::{Claim, RestartApp, Time},
     error::Error,
     ground::Ground,
     timeline::FaultWindow,
@@ -111,26 +111,39 @@ impl Context<'_> {
 
     /// Keeps a Region away until the application has had to use another.
     async fn hold_outage(&mut self) -> Result<(), Error> {
-        let is_needed = |context: &Self| {
-            let application = context
-                .application
-                .as_ref()
-                .filter(|_| !context.has_fixed_timing);
-            application.is_some_and(|it| {
-                it.needs_longer_outage(context.faults.windows(), context.targets.app_rto)
-            })
-        };
-        if is_needed(self) {
-            self.observer
-                .event("the outage continues, to outlast the application's caches and session");
-            while is_needed(self) {
-                sleep(POLL).await;
-                self.update_faults(self.observer.now_ms()).await?;
-                self.track_region_outages();
-            }
+        let why = "the outage continues, to outlast the application's caches and session";
+        if !self.has_fixed_timing
+            && self
+                .wait_while(Application::needs_longer_outage, why)
+                .await?
+        {
             self.prolong_faults().await?;
         }
         Ok(())
+    }
+
+    /// Returns `true` if it has waited.
+    async fn wait_while(
+        &mut self,
+        needs: fn(&Application, &[FaultWindow], Option<Time>) -> bool,
+        event: &str,
+    ) -> Result<bool, Error> {
+        let is_needed = |context: &Self| {
+            let application = context.application.as_ref();
+            application
+                .is_some_and(|it| needs(it, context.faults.windows(), context.targets.app_rto))
+        };
+        if !is_needed(self) {
+            return Ok(false);
+        }
+        self.observer.event(event);
+        while is_needed(self) {
+            sleep(POLL).await;
+            // A fault may end by itself.
+            self.update_faults(self.observer.now_ms()).await?;
+            self.track_region_outages();
+        }
+        Ok(true)
     }
 
     /// An application is not to blame for the lag of S3's replication, and a service's cached key
@@ -168,23 +181,8 @@ impl Context<'_> {
 
     /// Keeps the faults active until the target `app-recovery` can be judged.
     async fn prolong_faults(&mut self) -> Result<(), Error> {
-        let needs_more_time = |context: &Self| {
-            let application = context
-                .application
-                .as_ref()
-                .filter(|_| context.may_prolong());
-            application.is_some_and(|it| {
-                it.needs_more_time(context.faults.windows(), context.targets.app_rto)
-            })
-        };
-        if needs_more_time(self) {
-            self.observer
-                .event("the fault continues, to see whether the application recovers");
-            while needs_more_time(self) {
-                sleep(POLL).await;
-                // A fault may end by itself.
-                self.update_faults(self.observer.now_ms()).await?;
-            }
+        let why = "the fault continues, to see whether the application recovers";
+        if self.may_prolong() && self.wait_while(Application::needs_more_time, why).await? {
             self.follow_failover().await?;
         }
         Ok(())
@@ -212,7 +210,10 @@ impl Context<'_> {
                 self.interrupted,
                 had_runbook,
             );
-            self.findings.application = Some(report.await);
+            self.findings.application = Some(ApplicationReport {
+                log: report.await,
+                ..ApplicationReport::default()
+            });
         }
         if let Some(collector) = self.collector.take() {
             let cluster = self.environment.cluster();
@@ -227,7 +228,7 @@ impl Context<'_> {
         let has_moved_keys = self.region_outages.iter().any(|it| it.failover.is_some());
         let run = RecordedRun {
             plan: &self.application_plan,
-            application: findings.application.as_ref(),
+            application: findings.application.as_ref().map(|it| &it.log),
             evidence: self.evidence.as_ref().map_err(String::as_str),
             faults: self.faults.windows(),
             stalls: &self.observer.stalls(),
@@ -246,30 +247,23 @@ impl Context<'_> {
                 .warnings
                 .push(format!("the evidence was not saved: {error}"));
         }
-        findings.checks.extend(judgement.checks);
-        findings.warnings.extend(judgement.warnings);
-        findings.not_judged.extend(judgement.not_judged);
-        findings.unmet_requests = judgement.unmet;
-        let Some(application) = &mut findings.application else {
-            return;
-        };
-        application.summary = judgement.summary.join("\n");
+        let is_rto_unearned = judgement.is_rto_unearned;
+        let mut judged = render(judgement);
+        findings.checks.extend(judged.checks.drain(..));
+        findings.warnings.append(&mut judged.warnings);
         findings
             .warnings
-            .extend(judgement.claims.iter().filter_map(|it| it.warning()));
-        application.claims = judgement.claims;
-        application.identities = judgement.identities;
-        application.services = judgement.services;
-        application.latency = judgement.latency;
-        application.requests = judgement.requests;
-        application.findings = judgement.findings;
-        application.recovery = judgement.recovery;
-        application.data = judgement.data;
+            .extend(judged.claims.iter().filter_map(|it| it.warning()));
+        findings.not_judged.extend(judged.not_judged.drain(..));
+        findings.unmet_requests = std::mem::take(&mut judged.unmet);
+        if let Some(application) = &mut findings.application {
+            application.judged = judged;
+        }
         let rto = findings
             .measures
             .iter_mut()
             .find(|it| it.name == APP_RTO && it.reached == Some(true));
-        if let Some(rto) = rto.filter(|_| judgement.is_rto_unearned) {
+        if let Some(rto) = rto.filter(|_| is_rto_unearned) {
             rto.reached = None;
             findings
                 .not_judged

@@ -241,7 +241,7 @@ impl Context<'_> {
         let application = self.findings.application.iter();
         self.findings
             .measures
-            .extend(application.flat_map(|it| it.measures(targets)));
+            .extend(application.flat_map(|it| it.log.measures(targets)));
         let outages = self.findings.outages.iter();
         let longest_gap_ms = outages.map(|(region, gap)| (region.clone(), gap.ms()));
         self.findings.figures = Figures {
@@ -342,7 +342,11 @@ impl Context<'_> {
         );
         let evidence = Evidence {
             requests: &self.observer.requests(),
-            application: findings.application.as_ref(),
+            application: findings.application.as_ref().map(|it| &it.log),
+            needed_fault_to_end: findings
+                .application
+                .iter()
+                .any(|it| it.needed_fault_to_end()),
             disturbances: &findings.disturbances,
             stalls: &stalls,
         };

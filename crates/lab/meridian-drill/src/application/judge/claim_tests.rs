@@ -3,20 +3,22 @@
 
 use clap::ValueEnum;
 use kms_failover::Cause;
+use kms_failover::outage::Obstacle;
 use meridian_local::{
     key_use::{CallerId, KeyRequest, KeyUse},
     recording::{RecordedRequest, RequestResult},
 };
-use meridian_replicas::{Decryption, Obstacle};
+use meridian_replicas::Decryption;
 
 use super::{
-    tests::{HOME, SPARE, outcome, request, unavailable},
+    tests::{HOME, SPARE, outcome, rendered, request, unavailable},
     *,
 };
+use crate::application::render::{RenderedJudgement, claims_in_words};
 use crate::application::{
-    claims::ClaimState::{self, NotApplicable, NotChecked, Refuted, Shown},
+    judge::ClaimState::{NotApplicable, NotChecked, Refuted, Shown},
+    log::{CommandRun, RegionReturn, RestartAttempt},
     recovery::{Sample, needs_more_time},
-    report::{CommandRun, RegionReturn, RestartAttempt},
 };
 
 const RTO_MS: u64 = 10_000;
@@ -345,14 +347,14 @@ impl Simulation {
     }
 
     /// Without `prove`, every claim is waived, so that only what is refuted decides.
-    fn judge(&self, prove: bool, waive: &[Claim]) -> Judgement {
+    fn judge(&self, prove: bool, waive: &[Claim]) -> RenderedJudgement {
         let waive = if prove {
             waive
         } else {
             Claim::value_variants()
         };
         let given = |is_given: bool| is_given.then(String::new);
-        judge(&RecordedRun {
+        rendered(&RecordedRun {
             plan: &ApplicationPlan {
                 probe: given(self.service.probed != Probed::Nothing),
                 check: given(self.service.check != UserCheck::Absent),
@@ -361,11 +363,11 @@ impl Simulation {
                 accept_unreadable: self.accepted.clone(),
                 ..ApplicationPlan::default()
             },
-            application: Some(&ApplicationReport {
+            application: Some(&ApplicationLog {
                 restarts: self.restarts.clone(),
                 checks: self.checks.clone(),
                 returned: self.returned.clone(),
-                ..ApplicationReport::new("", &self.samples, 0, self.now_ms)
+                ..ApplicationLog::new("", &self.samples, 0, self.now_ms)
             }),
             evidence: Ok(&self.evidence),
             faults: &self.faults,
@@ -409,7 +411,7 @@ fn key_use(region: &str, operation: &str, data: u64) -> KeyUse {
     }
 }
 
-fn state(judgement: &Judgement, claim: Claim) -> ClaimState {
+fn state(judgement: &RenderedJudgement, claim: Claim) -> ClaimState {
     judgement
         .claims
         .iter()
@@ -602,6 +604,35 @@ fn a_survivor_that_serves_only_the_check_or_a_restarted_service_shows_no_serving
 }
 
 #[test]
+fn a_health_check_in_a_survivor_does_not_outlast_a_cached_key() {
+    let mut run = Simulation::run(correct());
+    // Most of its probes now need no KMS.
+    run.samples = Vec::from_iter(run.samples.iter().flat_map(|it| vec![it.clone(); 9]));
+    let generate = |run: &mut Simulation, region, at_ms| {
+        let sent = request("GenerateDataKey", region, RequestResult::Succeeded);
+        run.evidence.add(RecordedRequest { at_ms, ..sent });
+    };
+    generate(&mut run, HOME, 1_500);
+    let serving = run.judge(true, &[]).claims[0].clone();
+    assert!(serving.state == NotChecked && serving.evidence.contains("repeat GenerateDataKey"));
+    let at_ms = run.faults[0].from_ms + 3_000;
+    generate(&mut run, SPARE, at_ms);
+    assert_eq!(state(&run.judge(true, &[]), Claim::Serving), Shown);
+}
+
+#[test]
+fn a_session_from_before_the_drill_shows_no_permissions() {
+    let mut run = Simulation::run(correct());
+    run.evidence.is_shared = true;
+    assert_eq!(state(&run.judge(true, &[]), Claim::Permissions), NotChecked);
+    run.evidence.add(RecordedRequest {
+        at_ms: 1_500,
+        ..request("sts:AssumeRole", HOME, RequestResult::Succeeded)
+    });
+    assert_eq!(state(&run.judge(true, &[]), Claim::Permissions), Shown);
+}
+
+#[test]
 fn a_session_must_be_renewed_in_a_survivor_before_the_drill_restarts_the_service() {
     // Each entry is the Region of a renewal, and its time relative to the restart.
     for (renewals, expected) in [
@@ -679,6 +710,20 @@ fn what_the_returned_region_cannot_read_refutes_the_return_unless_the_service_re
     let used = run.evidence.data.items[at].used.clone();
     run.evidence.history.add_use(&used, run.now_ms, Some(at));
     assert_eq!(state(&run.judge(true, &[]), Claim::Return), Shown);
+
+    // Without a restart, the drill cannot know whether the service stays away for good.
+    let (mut run, _) = stale();
+    let back = run.returned.as_mut().unwrap();
+    back.from_ms = run.now_ms + 1;
+    assert_eq!(state(&run.judge(true, &[]), Claim::Return), NotChecked);
+    run.returned.as_mut().unwrap().restart = Some(RestartAttempt {
+        from_ms: run.now_ms + 1,
+        ..run.restarts[0].clone()
+    });
+    let back = run.judge(true, &[]).claims[5].clone();
+    let others = run.evidence.data.outage_writes(&run.evidence.losses);
+    let readable = others.values().map(|it| it.items.len()).sum::<usize>() - 1;
+    assert!(back.state == Shown && back.evidence.contains(&format!("read {readable} records")));
 
     let (mut run, at) = stale();
     run.evidence.data.items[at].elsewhere.clear();
@@ -779,6 +824,13 @@ fn a_reader_has_no_writes_and_an_unwrapped_key_shows_them() {
     run.samples = Vec::from_iter(run.samples.iter().flat_map(|it| vec![it.clone(); 3]));
     let writes = &run.judge(true, &[]).claims[1];
     assert!(writes.state == Shown && writes.evidence.contains("assumes"));
+    // It may create its key at first, but a later write must reach a survivor too.
+    run.evidence.first_probe = Some(1_000..1_200);
+    for (at_ms, expected) in [(1_100, Shown), (2_000, NotChecked)] {
+        let sent = request("Encrypt", HOME, RequestResult::Succeeded);
+        run.evidence.add(RecordedRequest { at_ms, ..sent });
+        assert_eq!(state(&run.judge(true, &[]), Claim::Writes), expected);
+    }
 }
 
 #[test]
@@ -852,7 +904,7 @@ fn a_web_identity_leaves_the_start_and_the_permissions_unchecked() {
     });
     let judgement = run.judge(true, &[]);
     assert_eq!(
-        claims::in_words(&judgement.claims),
+        claims_in_words(&judgement.claims),
         "not checked: starts, permissions"
     );
 }
@@ -952,7 +1004,7 @@ fn the_global_sts_endpoint_leaves_the_start_of_a_role_unchecked() {
         ..request("sts:AssumeRole", SPARE, RequestResult::Succeeded)
     });
     assert_eq!(
-        claims::in_words(&run.judge(true, &[]).claims),
+        claims_in_words(&run.judge(true, &[]).claims),
         "not checked: starts, permissions"
     );
 }

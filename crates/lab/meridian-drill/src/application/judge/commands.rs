@@ -1,19 +1,20 @@
 //! Judges the application's restarts, its check and its failover command.
 
+use kms_failover::outage::FailureCause;
 use meridian_report::Verdict::{Failed, Inconclusive, Passed};
 
-use super::{Judgement, RecordedRun};
+use super::{
+    Judgement, RecordedRun,
+    diagnosis::diagnose,
+    statement::{CauseFound, CheckKind, Statement::*},
+};
 use crate::{
     application::{
-        cause::FailureCause,
-        claims::Claim,
-        diagnosis::diagnose,
-        report::{ApplicationReport, CommandRun},
+        log::{ApplicationLog, CommandRun},
         requests::{RegionLoss, RequestSource, loss_at},
     },
+    definition::Claim,
     stalls::Overrun,
-    wording::counted,
-    wording::time,
 };
 
 impl RecordedRun<'_> {
@@ -29,21 +30,14 @@ impl RecordedRun<'_> {
 }
 
 impl Judgement {
-    pub(super) fn judge_commands(
-        &mut self,
-        run: &RecordedRun<'_>,
-        application: &ApplicationReport,
-    ) {
+    pub(super) fn judge_commands(&mut self, run: &RecordedRun<'_>, application: &ApplicationLog) {
         if run.plan.failover.is_some() {
-            let (verdict, sentence) = match application.failover.as_ref().map(|it| &it.error) {
-                Some(None) => (Passed, "Your failover command succeeded".to_owned()),
-                Some(Some(why)) => (Failed, format!("Your failover command {why}")),
-                None => (
-                    Inconclusive,
-                    "No fault lasted until your failover command".to_owned(),
-                ),
+            let (verdict, statement) = match application.failover.as_ref().map(|it| &it.error) {
+                Some(None) => (Passed, FailoverSucceeded),
+                Some(Some(why)) => (Failed, FailoverFailed(why.clone())),
+                None => (Inconclusive, FailoverNotRun),
             };
-            self.conclude(Some("the failover command succeeds"), verdict, sentence);
+            self.conclude(Some(CheckKind::FailoverCommand), verdict, statement);
         }
         self.judge_restarts(run, application);
         if run.plan.check.is_some() {
@@ -51,31 +45,23 @@ impl Judgement {
         }
     }
 
-    fn judge_restarts(&mut self, run: &RecordedRun<'_>, application: &ApplicationReport) {
+    fn judge_restarts(&mut self, run: &RecordedRun<'_>, application: &ApplicationLog) {
         let restarts = application.restarts.iter();
         let Some(restart) = restarts.max_by_key(|it| (it.error.is_some(), it.to_ms - it.from_ms))
         else {
             return;
         };
-        let (verdict, sentence) = match &restart.error {
-            None => (
-                Passed,
-                format!("It restarted in {}", time(restart.to_ms - restart.from_ms)),
-            ),
-            Some(why) if restart.outlived_command => (
-                Inconclusive,
-                format!("The restart was not checked: {why}; use --restart"),
-            ),
-            Some(why) if run.is_excused(restart.from_ms, restart.to_ms) => (
-                Inconclusive,
-                format!(
-                    "Your application did not restart, but the machine was too slow to judge this: {why}"
-                ),
-            ),
-            Some(why) => (Failed, format!("Your application could not restart: {why}")),
+        let ms = restart.to_ms - restart.from_ms;
+        let (verdict, statement) = match restart.error.clone() {
+            None => (Passed, Restarted { ms }),
+            Some(why) if restart.outlived_command => (Inconclusive, RestartUnchecked(why)),
+            Some(why) if run.is_excused(restart.from_ms, restart.to_ms) => {
+                (Inconclusive, MachineTooSlow(RestartFailed(why).into()))
+            }
+            Some(why) => (Failed, RestartFailed(why)),
         };
-        self.object(Claim::Starts, verdict, &sentence);
-        self.conclude(Some("the application restarts"), verdict, sentence);
+        self.object(Claim::Starts, verdict, &statement);
+        self.conclude(Some(CheckKind::Restart), verdict, statement);
         if verdict == Failed {
             self.explain(run, application, restart.from_ms..restart.to_ms, false);
         }
@@ -84,36 +70,28 @@ impl Judgement {
     fn judge_checks(&mut self, run: &RecordedRun<'_>) {
         let checks = Vec::from_iter(run.checks());
         let failed = checks.iter().find_map(|it| Some((it, it.error.as_ref()?)));
-        let (verdict, sentence) = match failed {
-            None if checks.is_empty() => {
-                let sentence = "No steady fault lasted through your check";
-                self.object(Claim::EarlierData, Inconclusive, sentence);
-                return self.conclude(None, Inconclusive, sentence.to_owned());
-            }
-            None => (
-                Passed,
-                format!("Your check succeeded in {}", counted(checks.len(), "fault")),
-            ),
+        let in_fault = |why: &String| CheckFailedInFault {
+            why: why.clone(),
+            is_shortened: run.is_shortened,
+        };
+        let faults = checks.len();
+        let (verdict, statement) = match failed {
+            None if faults == 0 => return self.doubt(Claim::EarlierData, CheckNotRun),
+            None => (Passed, CheckSucceeded { faults }),
             Some((check, why))
                 if check.failures == 1 && run.is_excused(check.from_ms, check.to_ms) =>
             {
-                (
-                    Inconclusive,
-                    format!("The machine was too slow to judge your check, which {why}"),
-                )
+                (Inconclusive, MachineTooSlow(in_fault(why).into()))
             }
             // The application may still have been failing over.
-            Some((_, why)) if run.is_shortened => (
-                Inconclusive,
-                format!("During a shortened fault, your check {why}"),
-            ),
+            Some((_, why)) if run.is_shortened => (Inconclusive, in_fault(why)),
             Some((check, why)) => {
                 self.explain_check(run, check, why);
-                (Failed, format!("During the fault, your check {why}"))
+                (Failed, in_fault(why))
             }
         };
-        self.object(Claim::EarlierData, verdict, &sentence);
-        self.conclude(Some("the check succeeds"), verdict, sentence);
+        self.object(Claim::EarlierData, verdict, &statement);
+        self.conclude(Some(CheckKind::UserCheck), verdict, statement);
     }
 
     fn explain_check(&mut self, run: &RecordedRun<'_>, check: &CommandRun, why: &str) {
@@ -130,7 +108,7 @@ impl Judgement {
                     .served_in(RequestSource::Application, it)
                     .is_empty()
             }) {
-                found.retain(|it| !it.kind.is_about_failover());
+                found.retain(|it| !it.cause.is_about_failover());
                 let until_check = RegionLoss {
                     to_ms: check.to_ms,
                     ..loss.clone()
@@ -141,19 +119,20 @@ impl Judgement {
                 if found.is_empty() {
                     found.extend(self.data.iter().flat_map(|it| {
                         let signing = it.signing_obstacles.iter().chain(&it.verifying_obstacles);
-                        signing.map(|it| it.finding())
+                        signing.map(CauseFound::of_key)
                     }));
                 }
                 let has_data = !evidence.history.keys_at_risk(loss).is_empty();
                 if found.is_empty() && has_data && !has_read {
-                    let detail =
-                        "your check failed, and no earlier data was sent to a surviving Region";
-                    found.push(FailureCause::ReadsOnlyAtHome.because(detail));
+                    found.push(CauseFound::new(
+                        FailureCause::ReadsOnlyAtHome,
+                        CheckReadNothing,
+                    ));
                 }
             }
         }
         if found.is_empty() && self.findings.is_empty() {
-            found.push(FailureCause::Unexplained.because(format!("your check {why}")));
+            self.add_cause(FailureCause::Unexplained, CheckFailed(why.to_owned()));
         }
         found.into_iter().for_each(|it| self.add_finding(it));
     }

@@ -1,86 +1,73 @@
 //! Judges what the application and the runbook asked of a lost Region.
 
 use clap::ValueEnum;
+use kms_failover::outage::FailureCause;
 use meridian_local::{call_fault::Outcome, fault::Fault, key_use::uses_key};
 use meridian_report::Verdict::{self, Failed, Inconclusive, Passed};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Judgement, RecordedRun, names};
+use super::{
+    Judgement, RecordedRun,
+    diagnosis::{cause_of_unmet, diagnose},
+    statement::{
+        CauseFound, CheckKind,
+        Statement::{self, *},
+    },
+};
 use crate::{
     application::{
-        cause::FailureCause,
-        claims::Claim,
-        diagnosis::diagnose,
         evidence::GatewayEvidence,
         hold::Renewal,
-        requests::{RegionLoss, RequestSource, describe, loss_at, purpose},
+        requests::{RegionLoss, RequestSource, loss_at, purpose},
         unmet::UnmetRequest,
     },
-    checks::Check,
+    definition::Claim,
     recovery::LONG_MS,
     timeline::FaultWindow,
-    wording::counted,
 };
 
-const MAX_NAMED_REQUESTS: usize = 10;
 const WARM_UP_MS: u64 = 3_000;
 
 impl Judgement {
     pub(super) fn judge_requests(&mut self, run: &RecordedRun<'_>, evidence: &GatewayEvidence) {
         let under_rules = |name| run.aws_rules.then_some(name);
         if run.application.is_some()
-            && let Some(sentence) = untested_outage(evidence)
+            && let Some(statement) = untested_outage(evidence)
         {
-            self.doubt_all(&sentence);
+            self.doubt_all(&statement);
             self.conclude(
-                under_rules("the application uses the lost Region"),
+                under_rules(CheckKind::UsesLostRegion),
                 Inconclusive,
-                sentence,
+                statement,
             );
         }
         if run.application.is_some()
             && let Some(fault) = run.faults.iter().find(|it| has_missed(it, evidence))
         {
-            let sentence = format!(
-                "None of your application's requests met the fault \"{}\"",
-                fault.what
-            );
+            let statement = FaultNotMet(fault.what.clone());
             if evidence.losses.is_empty() {
-                self.doubt_all(&sentence);
+                self.doubt_all(&statement);
             }
-            self.conclude(None, Inconclusive, sentence);
+            self.conclude(None, Inconclusive, statement);
         }
-        let others = evidence.requests.count(RequestSource::Other, |_| true);
-        if run.application.is_some() && others > 0 {
-            self.summary.push(format!(
-                "The drill ignored {} of other programs.",
-                counted(others, "request")
-            ));
-        }
+        self.ignored_requests = evidence.requests.count(RequestSource::Other, |_| true);
         if run.aws_rules && run.has_promoted {
-            self.conclude(
-                Some("the runbook promotes no key"),
-                Failed,
-                "The runbook promotes keys, which AWS cannot do".to_owned(),
-            );
-            self.add_finding(FailureCause::Promotion.because("a command asked for a promotion"));
+            self.conclude(Some(CheckKind::NoPromotion), Failed, Promotion);
+            self.add_cause(FailureCause::Promotion, Promotion);
         }
         self.judge_unmet(run, evidence);
         if let Some(held) = run.held_outage()
             && let Renewal::Failed(request) = held.renewal(run.rto_ms())
         {
-            let seen = format!(
-                "{} failed, and no other Region renewed its session",
-                describe(&request.target)
-            );
+            let seen = RenewalFailed(request.target.clone().into());
             self.object(Claim::Permissions, Failed, &seen);
-            self.add_finding(FailureCause::StsDependency.because(seen));
+            self.add_cause(FailureCause::StsDependency, seen);
         }
     }
 
-    fn doubt_all(&mut self, sentence: &str) {
+    fn doubt_all(&mut self, statement: &Statement) {
         for claim in Claim::value_variants() {
-            self.object(*claim, Inconclusive, sentence);
+            self.object(*claim, Inconclusive, statement);
         }
     }
 
@@ -120,16 +107,16 @@ impl Judgement {
                     .flat_map(|it| evidence.waits(it, run.rto_ms(), run.stalls))
                     .any(|it| it.is_overdue);
         let verdict = if is_undecided { Inconclusive } else { Failed };
-        let name = "no request depends on a lost Region";
+        let check = CheckKind::NoDependency;
         if !essential.is_empty() {
-            let sentence = self.object_to_unmet(&essential, verdict, "");
+            let statement = self.object_to_unmet(&essential, verdict, Unmet);
             // Without a probe, its requests are the only evidence of its recovery.
             let is_required = run.aws_rules
                 || !run.plan.has_probe()
                     && run.targets.app_recovery == Some(true)
                     && !run.is_shortened;
             if run.aws_rules || run.application.is_some() && self.findings.is_empty() {
-                self.conclude(is_required.then_some(name), verdict, sentence);
+                self.conclude(is_required.then_some(check), verdict, statement);
                 self.explain_unmet(run, evidence, &steady, &essential);
             }
         } else if run.aws_rules && bypassed.is_empty() {
@@ -137,62 +124,52 @@ impl Judgement {
             let mut unattributed = evidence.requests.of(RequestSource::Other);
             let is_doubtful = unattributed
                 .any(|it| it.has_failed() && loss_at(&evidence.losses, it.at_ms).is_some());
-            let doubt =
-                "requests of an unknown program failed; stop other clients, or omit --use-running";
             self.checks.push(match &evidence.gap {
-                None if is_doubtful => Check::inconclusive(name, doubt),
-                Some(gap) => Check::inconclusive(name, gap),
-                None => Check::new(
-                    name,
-                    true,
-                    "other Regions made up for each essential request",
-                ),
+                None if is_doubtful => (check, Inconclusive, UnknownProgramFailed),
+                Some(gap) => (check, Inconclusive, RequestsMissed(gap.clone())),
+                None => (check, Passed, AllRequestsMet),
             });
         }
-        for (operation, sentence) in evidence.contexts.doubts(&by_kind(run, &steady)) {
+        for (operation, pair) in evidence.contexts.doubts(&by_kind(run, &steady)) {
+            let statement = ContextStuck {
+                operation: operation.clone(),
+                pair: pair.cloned(),
+            };
             let claim = if operation == "Decrypt" {
                 Claim::EarlierData
             } else {
                 Claim::Writes
             };
-            self.object(claim, Inconclusive, &sentence);
+            self.object(claim, Inconclusive, &statement);
             if essential.is_empty() && bypassed.is_empty() && self.findings.is_empty() {
-                self.conclude(None, Inconclusive, sentence);
+                self.conclude(None, Inconclusive, statement);
             }
         }
         if !bypassed.is_empty() {
-            let count = counted(bypassed.iter().map(|it| it.count).sum::<u64>(), "request");
-            let ending = format!(" ({count}), but the probe and the check succeeded");
-            let sentence = self.object_to_unmet(&bypassed, Inconclusive, &ending);
-            self.conclude(None, Inconclusive, sentence);
+            let statement = self.object_to_unmet(&bypassed, Inconclusive, Bypassed);
+            self.conclude(None, Inconclusive, statement);
         }
         if !optional.is_empty() {
-            let sentence = self.object_to_unmet(
-                &optional,
-                Inconclusive,
-                "; check that nothing depends on that",
-            );
+            let statement =
+                self.object_to_unmet(&optional, Inconclusive, |it| MayNotMatter(Unmet(it).into()));
             if run.aws_rules {
-                self.conclude(None, Failed, sentence);
+                self.conclude(None, Failed, statement);
             }
         }
     }
 
-    /// Holds the requests against the claims that need them, and returns a sentence about them all.
+    /// Holds the requests against the claims that need them, and returns a statement about them all.
     fn object_to_unmet(
         &mut self,
         requests: &[UnmetRequest],
         verdict: Verdict,
-        ending: &str,
-    ) -> String {
-        let sentence = |requests: &[UnmetRequest]| {
-            format!("No other Region made up for {}{ending}", list(requests))
-        };
+        state: fn(Vec<UnmetRequest>) -> Statement,
+    ) -> Statement {
         for claim in BTreeSet::from_iter(requests.iter().filter_map(UnmetRequest::claim)) {
             let own = requests.iter().filter(|it| it.claim() == Some(claim));
-            self.object(claim, verdict, &sentence(&Vec::from_iter(own.cloned())));
+            self.object(claim, verdict, &state(own.cloned().collect()));
         }
-        sentence(requests)
+        state(requests.to_vec())
     }
 
     fn explain_unmet(
@@ -208,8 +185,7 @@ impl Judgement {
         let is_explained = !self.findings.is_empty();
         for it in of_runbook {
             self.add_finding(
-                FailureCause::of_unmet(&it.target)
-                    .because(format!("{} failed", it.in_words()))
+                CauseFound::new(cause_of_unmet(&it.target), RequestFailed(it.clone().into()))
                     .about([&it.target.operation]),
             );
         }
@@ -307,7 +283,7 @@ fn by_kind(run: &RecordedRun<'_>, steady: &[RegionLoss]) -> Vec<BTreeSet<u64>> {
 
 /// Says so if the application did its work elsewhere, whatever its health checks have called, and
 /// read none of the lost Region's data there.
-fn untested_outage(evidence: &GatewayEvidence) -> Option<String> {
+fn untested_outage(evidence: &GatewayEvidence) -> Option<Statement> {
     let lost = evidence.lost_regions();
     let own = evidence
         .requests
@@ -316,12 +292,7 @@ fn untested_outage(evidence: &GatewayEvidence) -> Option<String> {
     let uses_keys = own.clone().any(|it| uses_key(&it.operation));
     let work = own.filter(|it| it.service == "kms" && uses_key(&it.operation) == uses_keys);
     let regions = BTreeSet::from_iter(work.map(|it| it.region.clone()));
-    let advice = match regions.first() {
-        Some(region) => {
-            format!("add a --check, fail it back first, or lose its Region with --lost {region}")
-        }
-        None => "probe something that needs KMS".to_owned(),
-    };
+    let used = regions.first().cloned();
     let reads_lost_data = |loss| {
         let reads = Vec::from_iter(evidence.history.reads_elsewhere(loss));
         !evidence.keys_of(&reads, loss).is_empty()
@@ -329,13 +300,7 @@ fn untested_outage(evidence: &GatewayEvidence) -> Option<String> {
     let is_untested = !lost.is_empty()
         && lost.is_disjoint(&regions)
         && !evidence.losses.iter().any(reads_lost_data);
-    is_untested.then(|| {
-        format!(
-            "The outage of {} tested nothing, because your application used no key there and read \
-             no data from there; {advice}",
-            names(&lost)
-        )
-    })
+    is_untested.then_some(OutageUntested { lost, used })
 }
 
 /// Whether a fault that fails KMS requests has spared the application. The fault's own count of
@@ -352,14 +317,4 @@ fn has_missed(window: &FaultWindow, evidence: &GatewayEvidence) -> bool {
         // An application rightly stays away from a lost Region.
         && loss_at(&evidence.losses, window.from_ms).is_none()
         && !own.any(|it| !it.has_succeeded() && period.contains(&it.at_ms))
-}
-
-fn list(requests: &[UnmetRequest]) -> String {
-    let named = requests
-        .iter()
-        .take(MAX_NAMED_REQUESTS)
-        .map(UnmetRequest::in_words);
-    let rest =
-        (requests.len() > MAX_NAMED_REQUESTS).then(|| "and others in report.json".to_owned());
-    Vec::from_iter(named.chain(rest)).join(", ")
 }

@@ -2,28 +2,30 @@
 //! did in each kind of steady fault.
 
 use clap::ValueEnum;
-use kms_os::table::escape_text;
+use kms_failover::outage::{CacheState, FailureCause};
 use kms_types::KeyId;
 use meridian_local::{ADMINISTRATOR, key_use::uses_key};
 use meridian_report::Verdict::{Failed, Inconclusive, Passed};
 use std::collections::BTreeSet;
 
-use super::{Judgement, RecordedRun};
+use super::{
+    ClaimState, JudgedClaim, Judgement, RecordedRun,
+    statement::{
+        CheckKind, MissingRead,
+        Statement::{self, *},
+    },
+};
 use crate::{
     application::{
-        cause::FailureCause,
-        claims::{Claim, ClaimResult, ClaimState},
         earlier::Read,
         evidence::GatewayEvidence,
         hold::Renewal,
+        log::ApplicationLog,
         recovery::FaultRecovery,
-        report::ApplicationReport,
         requests::{RegionLoss, RequestSource, UserRequest, is_essential, loss_at, returns_data},
         unmet::claim_of,
     },
-    checks::Check,
-    wording::counted,
-    wording::time,
+    definition::Claim,
 };
 
 /// A longer time between two probes has a restart in it.
@@ -36,14 +38,14 @@ const STORES: [&str; 4] = ["dynamodb", "s3", "secretsmanager", "ssm"];
 const SETTINGS: [&str; 2] = ["secretsmanager", "ssm"];
 
 /// A claim's state with its evidence, or else why it is not checked.
-type Support = Result<(ClaimState, String), String>;
+type Support = Result<(ClaimState, Statement), Statement>;
 
-fn shown(how: String) -> Support {
+fn shown(how: Statement) -> Support {
     Ok((ClaimState::Shown, how))
 }
 
-fn not_applicable(why: &str) -> Support {
-    Ok((ClaimState::NotApplicable, why.to_owned()))
+fn not_applicable(why: Statement) -> Support {
+    Ok((ClaimState::NotApplicable, why))
 }
 
 /// One steady fault.
@@ -55,12 +57,12 @@ struct Period {
 
 struct Proof<'a> {
     run: &'a RecordedRun<'a>,
-    application: &'a ApplicationReport,
+    application: &'a ApplicationLog,
     periods: Vec<Period>,
 }
 
 impl Judgement {
-    pub(super) fn judge_claims(&mut self, run: &RecordedRun<'_>, application: &ApplicationReport) {
+    pub(super) fn judge_claims(&mut self, run: &RecordedRun<'_>, application: &ApplicationLog) {
         if let Ok(evidence) = run.evidence {
             self.identities = Vec::from_iter(evidence.identities.arns.iter().cloned());
             self.requests = evidence.requests.buckets(run.end_ms);
@@ -72,13 +74,13 @@ impl Judgement {
             .any(|(_, verdict, _)| *verdict == Failed)
         {
             for finding in &self.findings {
-                let claim = match finding.kind {
+                let claim = match finding.cause {
                     FailureCause::Key(kind, _) if kind.is_denial() => Some(Claim::Permissions),
                     FailureCause::WritesNeedBoth { .. } => Some(Claim::Writes),
                     _ => None,
                 };
                 self.objections
-                    .extend(claim.map(|it| (it, Failed, finding.detail.clone())));
+                    .extend(claim.map(|it| (it, Failed, finding.seen.clone())));
             }
         }
         let proof = Proof::new(run, application, &self.recovery);
@@ -95,24 +97,20 @@ impl Judgement {
             ) {
                 (Some(why), ..) => (ClaimState::Refuted, why),
                 (None, Some(why), _) => (ClaimState::NotChecked, why),
-                (None, None, Err(why)) => (ClaimState::NotChecked, escape_text(&why)),
-                (None, None, Ok((state, how))) => (state, escape_text(&how)),
+                (None, None, Err(why)) => (ClaimState::NotChecked, why),
+                (None, None, Ok((state, how))) => (state, how),
             };
-            let waived = state == ClaimState::NotChecked && run.plan.waive.contains(&claim);
-            let result = ClaimResult {
+            let is_waived = state == ClaimState::NotChecked && run.plan.waive.contains(&claim);
+            if state == ClaimState::Refuted || run.needs_proof() && !is_waived {
+                self.checks
+                    .push((CheckKind::Claim(claim), state.verdict(), evidence.clone()));
+            }
+            self.claims.push(JudgedClaim {
                 claim,
                 state,
-                waived,
+                is_waived,
                 evidence,
-            };
-            if state == ClaimState::Refuted || run.needs_proof() && !waived {
-                let name = format!("claim: {}", claim.name());
-                self.checks.push(Check {
-                    outcome: result.verdict(),
-                    ..Check::new(name, result.verdict() == Passed, &result.evidence)
-                });
-            }
-            self.claims.push(result);
+            });
         }
     }
 }
@@ -120,7 +118,7 @@ impl Judgement {
 impl<'a> Proof<'a> {
     fn new(
         run: &'a RecordedRun<'a>,
-        application: &'a ApplicationReport,
+        application: &'a ApplicationLog,
         recovery: &[FaultRecovery],
     ) -> Self {
         let losses = run.evidence.map_or(&[][..], |it| &it.losses);
@@ -155,27 +153,25 @@ impl<'a> Proof<'a> {
         }
     }
 
-    fn evidence(&self) -> Result<&GatewayEvidence, String> {
+    fn evidence(&self) -> Result<&GatewayEvidence, Statement> {
         match self.run.evidence.map(|it| (it, &it.gap)) {
             Ok((evidence, None)) => Ok(evidence),
-            Ok((_, Some(why))) => Err(format!("The drill missed requests: {why}")),
-            Err(why) => Err(format!("The drill saw no requests: {why}")),
+            Ok((_, Some(why))) => Err(RequestsMissed(why.clone())),
+            Err(why) => Err(RequestsUnseen(why.to_owned())),
         }
     }
 
     /// Returns what `test` found, if it holds for at least one fault of each kind.
     fn in_each_kind<T>(
         &self,
-        test: impl Fn(&Period) -> Result<T, String>,
-    ) -> Result<Vec<T>, String> {
+        test: impl Fn(&Period) -> Result<T, Statement>,
+    ) -> Result<Vec<T>, Statement> {
         let results = Vec::from_iter(self.periods.iter().map(|it| (&it.recovery.fault, test(it))));
         let shown = BTreeSet::from_iter(results.iter().filter(|it| it.1.is_ok()).map(|it| it.0));
         match results.iter().rfind(|it| !shown.contains(it.0)) {
             Some((_, Err(why))) if shown.is_empty() => Err(why.clone()),
-            Some((fault, Err(why))) => Err(format!("{why} (in the fault \"{fault}\")")),
-            _ if shown.is_empty() => {
-                Err("No fault was steady and long enough to show it".to_owned())
-            }
+            Some((fault, Err(why))) => Err(InFault(why.clone().into(), (*fault).clone())),
+            _ if shown.is_empty() => Err(NoSteadyFault),
             _ => Ok(results.into_iter().flat_map(|it| it.1).collect()),
         }
     }
@@ -185,7 +181,7 @@ impl<'a> Proof<'a> {
         let rto_ms = self.run.rto_ms();
         let times = self.in_each_kind(|period| {
             if period.recovery.verdict(rto_ms) != Passed {
-                return Err(format!("It {}", period.recovery.in_words()));
+                return Err(NotRecovered(period.recovery.clone()));
             }
             if !has_probe {
                 let waits = self
@@ -194,31 +190,32 @@ impl<'a> Proof<'a> {
                 if waits.iter().any(|it| it.is_open || it.is_overdue)
                     || self.has_unseen_writes(self.evidence()?, period)
                 {
-                    return Err("Only some of its requests succeeded; add a --probe".to_owned());
+                    return Err(NeedsProbe);
                 }
             }
             Ok(period.recovery.took_ms)
         })?;
-        if let Some(held) = self
-            .run
-            .held_outage()
-            .filter(|it| !it.has_reached_survivor(self.application.failover.as_ref()))
-        {
-            return Err(format!(
-                "It served from a cache: for {}, it used no key in a surviving Region; raise --hold, \
-                 or --waive serving if it calls KMS only at its start",
-                time(held.longest_ms())
-            ));
+        let mut only_at_start = None;
+        if let Some(held) = self.run.held_outage() {
+            let held_ms = held.longest_ms();
+            let cached = |unrepeated| {
+                Err(ServedFromCache {
+                    held_ms,
+                    unrepeated,
+                })
+            };
+            match held.caches() {
+                CacheState::Unreached => return cached(None),
+                CacheState::Unrepeated(job) => return cached(Some(job)),
+                CacheState::Moved(job) => only_at_start = job,
+                CacheState::Outlasted => {}
+            }
         }
-        let what = if has_probe {
-            "Its probes"
-        } else {
-            "Its KMS requests"
-        };
-        let faults = counted(times.len(), "steady fault");
-        shown(match times.into_iter().max().unwrap_or(0) {
-            0 => format!("{what} succeeded throughout {faults}"),
-            ms => format!("{what} succeeded again within {} in {faults}", time(ms)),
+        shown(Served {
+            has_probe,
+            faults: times.len(),
+            took_ms: times.into_iter().max().unwrap_or(0),
+            only_at_start,
         })
     }
 
@@ -233,19 +230,23 @@ impl<'a> Proof<'a> {
         // A reader decrypts for each probe, and a program that keeps an unwrapped key does not.
         let keeps_key = self.run.plan.has_probe() && unwraps > 0 && unwraps * 2 < probes;
         if !keeps_key && count(is_write) == 0 {
-            return not_applicable(
-                "It never encrypted or signed; if it can, use a --probe that writes",
-            );
+            return not_applicable(NeverWrote);
         }
+        // A program may create its key at first. If it needs KMS to write later too, however
+        // seldom, an unwrapped key shows nothing about those writes.
+        let mut own = evidence.requests.of(RequestSource::Application);
+        let serves_ms = evidence
+            .first_probe
+            .as_ref()
+            .map_or(u64::MAX, |it| it.end + evidence.max_delay_ms);
+        let keeps_key = keeps_key && !own.any(|it| is_write(it) && it.at_ms > serves_ms);
         let counts = self.in_each_kind(|period| {
             // A write may need more than the request that succeeded.
             if period.recovery.verdict(self.run.rto_ms()) != Passed {
-                return Err(format!("It {}", period.recovery.in_words()));
+                return Err(NotRecovered(period.recovery.clone()));
             }
             if self.has_unseen_writes(evidence, period) {
-                return Err(
-                    "It writes in two Regions and one failed; use a --probe that writes".to_owned(),
-                );
+                return Err(WritesInTwoRegions);
             }
             match writes_in(evidence, period)
                 .iter()
@@ -253,21 +254,14 @@ impl<'a> Proof<'a> {
                 .sum::<u64>()
             {
                 0 if keeps_key && self.probes_after_unwrap(evidence, period) => Ok(0),
-                0 => Err(
-                    "No surviving Region encrypted or signed for it; use a --probe that writes"
-                        .to_owned(),
-                ),
+                0 => Err(NoWriteInSurvivor),
                 count => Ok(count),
             }
         })?;
-        if counts.contains(&0) {
-            let how = "A surviving Region unwrapped its key, and a probe succeeded; this assumes that the probe writes";
-            return shown(how.to_owned());
-        }
-        let writes = counted(counts.into_iter().sum::<u64>(), "write");
-        shown(format!(
-            "Surviving Regions served {writes}; not checked: each job that shares their key and context"
-        ))
+        shown(match counts.contains(&0) {
+            true => UnwrappedKey,
+            false => WritesServed(counts.into_iter().sum()),
+        })
     }
 
     fn probes_after_unwrap(&self, evidence: &GatewayEvidence, period: &Period) -> bool {
@@ -334,13 +328,9 @@ impl<'a> Proof<'a> {
         if !evidence.data.has_data()
             || keys.all(|it| self.run.accepts(&evidence.data.names_of(it.key)))
         {
-            return match stores.join(" and ") {
-                names if names.is_empty() => {
-                    not_applicable("It has no data that KMS must decrypt or verify for it")
-                }
-                names => shown(format!(
-                    "It read its data from {names} in a surviving Region"
-                )),
+            return match stores.is_empty() {
+                true => not_applicable(NoData),
+                false => shown(ReadFromServices(stores)),
             };
         }
         let keys = self.in_each_kind(|Period { loss, .. }| {
@@ -350,34 +340,22 @@ impl<'a> Proof<'a> {
             let mut read = evidence.keys_of(&reads, loss);
             let needs_start = !needed.is_subset(&read);
             read.extend(self.keys_read_at_start(evidence, loss));
-            let advice = match self.run.plan.check {
-                Some(_) => "let your --check read some through KMS, or --waive earlier-data",
-                None => "add a --check that reads some, or --waive earlier-data",
+            let missing = match needed.difference(&read).next() {
+                None if needs_start && let Some(doubt) = &evidence.check_doubt => {
+                    MissingRead::AfterStart(doubt.clone())
+                }
+                None if !needed.is_empty() => return Ok((needed.len(), needs_start)),
+                None => MissingRead::NoDataUsed,
+                Some(_) if read.is_empty() => MissingRead::Any,
+                Some(key) => MissingRead::OfKey(*key),
             };
-            match needed.difference(&read).next() {
-                None if needs_start && let Some(doubt) = &evidence.check_doubt => Err(format!(
-                    "It read earlier data only at its start, and {doubt}; {advice}"
-                )),
-                None if !needed.is_empty() => Ok((needed.len(), needs_start)),
-                None => Err(format!(
-                    "It used no earlier data from the lost Region; {advice}"
-                )),
-                Some(_) if read.is_empty() => Err(format!(
-                    "It read no earlier data in a surviving Region; {advice}"
-                )),
-                Some(key) => Err(format!(
-                    "It read no earlier data of the key {key} in a surviving Region; {advice}"
-                )),
-            }
+            let has_check = self.run.plan.check.is_some();
+            Err(EarlierDataUnread { missing, has_check })
         })?;
-        let caveat = match keys.iter().any(|(_, needs_start)| *needs_start) {
-            true => ", at its start; not checked: data that it decrypts with KMS later",
-            false => "",
-        };
-        let keys = counted(keys.iter().map(|it| it.0).max().unwrap_or(0), "key");
-        shown(format!(
-            "It read earlier data of its {keys}, or a copy, in a surviving Region{caveat}"
-        ))
+        shown(ReadEarlierData {
+            is_at_start: keys.iter().any(|(_, needs_start)| *needs_start),
+            keys: keys.iter().map(|(count, _)| *count).max().unwrap_or(0),
+        })
     }
 
     /// The drill cannot read what a service has encrypted, so only a check or a start shows that.
@@ -385,8 +363,8 @@ impl<'a> Proof<'a> {
         &self,
         evidence: &GatewayEvidence,
         loss: &RegionLoss,
-        store: &str,
-    ) -> Result<(), String> {
+        store: &'static str,
+    ) -> Result<(), Statement> {
         let checks = self.run.checks().filter(|it| it.error.is_none());
         let starts = self
             .application
@@ -409,8 +387,7 @@ impl<'a> Proof<'a> {
                     (*from_ms..=to_ms + evidence.max_delay_ms).contains(&read.at_ms)
                 })
         });
-        let why = format!("{store} encrypts its data; add a --check that reads some of that");
-        has_read.then_some(()).ok_or(why)
+        has_read.then_some(()).ok_or(ServiceNotRead(store))
     }
 
     /// Returns the reads for a successful check or probe.
@@ -484,34 +461,25 @@ impl<'a> Proof<'a> {
         {
             self.serving()?;
             self.check_sts()?;
-            return shown("Each probe starts it".to_owned());
+            return shown(EachProbeStarts);
         }
         let times = self.in_each_kind(|Period { loss, .. }| {
             let mut restarts = self.application.restarts.iter();
             let during = restarts.find(|it| {
                 it.error.is_none() && loss.contains(it.from_ms) && it.to_ms <= loss.to_ms
             });
-            during.map(|it| it.to_ms - it.from_ms).ok_or_else(|| {
-                let needs_command = plan.command.is_none() || plan.failover.is_some();
-                let advice = match plan.restart.is_none() && needs_command {
-                    true => "add --restart COMMAND, or --waive starts if it is no server",
-                    false => "add a `restart-app` step to each kind of fault",
-                };
-                format!("It was not restarted during the fault; {advice}")
-            })
+            let needs_command =
+                plan.restart.is_none() && (plan.command.is_none() || plan.failover.is_some());
+            let took_ms = during.map(|it| it.to_ms - it.from_ms);
+            took_ms.ok_or(NotRestarted { needs_command })
         })?;
         if self.application.outlives_command && plan.restart.is_none() {
-            return Err(
-                "Its probe also succeeds while its command is stopped; use --restart".to_owned(),
-            );
+            return Err(OutlivesCommand);
         }
         self.check_sts()?;
-        let longest = time(times.into_iter().max().unwrap_or(0));
-        shown(match plan.restart {
-            Some(_) => format!(
-                "It served within {longest} of your --restart command; the drill cannot see whether that restarts it"
-            ),
-            None => format!("It started within {longest} during each kind of fault"),
+        shown(Started {
+            ms: times.into_iter().max().unwrap_or(0),
+            is_by_user: plan.restart.is_some(),
         })
     }
 
@@ -520,13 +488,13 @@ impl<'a> Proof<'a> {
         let administrator = format!(":user/{ADMINISTRATOR}");
         let is_ours = |arn: &&String| arn.ends_with(":root") || arn.ends_with(&administrator);
         if let Some(root) = arns.iter().find(is_ours) {
-            let advice =
-                "give it and its check their own role or user, as with a profile's role_arn";
-            let why = self.application.role_problem.as_deref().unwrap_or(advice);
-            return Err(format!("It ran as {root}; {why}"));
+            return Err(RanAsAdministrator {
+                arn: root.clone(),
+                role_problem: self.application.role_problem.clone(),
+            });
         }
         if !evidence.identities.is_complete() || arns.is_empty() {
-            return Err("The drill could not name each of its callers".to_owned());
+            return Err(UnnamedCallers);
         }
         self.check_sts()?;
         self.in_each_kind(|period| {
@@ -534,65 +502,56 @@ impl<'a> Proof<'a> {
             let uses_key = served
                 .iter()
                 .any(|it| it.target.service == "kms" && is_essential(&it.target));
-            uses_key
-                .then_some(())
-                .ok_or_else(|| "It used no key in a surviving Region".to_owned())
+            uses_key.then_some(()).ok_or(NoKeyInSurvivor)
         })?;
-        let arns = Vec::from_iter(arns.iter().cloned()).join(", ");
         let held = self.run.held_outage();
         let renewal = held
             .as_ref()
             .map(|it| (it.renewal(self.run.rto_ms()), it.longest_ms()));
-        let session = match renewal {
+        let has_session = arns.iter().any(|it| it.contains(":assumed-role/"));
+        let sources = [
+            RequestSource::Setup,
+            RequestSource::Application,
+            RequestSource::Check,
+        ];
+        let mut requests = sources.into_iter().flat_map(|it| evidence.requests.of(it));
+        let is_renewed = match renewal {
             Some((Renewal::Open | Renewal::Failed(_), held_ms)) => {
-                return Err(format!(
-                    "For {}, it did not renew its session, whose stated expiration had passed; raise \
-                     --hold if it renews on a timer",
-                    time(held_ms)
-                ));
+                return Err(SessionNotRenewed { held_ms });
             }
-            Some((Renewal::Renewed, _)) => ", and renewed its session there",
-            _ if arns.contains(":assumed-role/") => "; not judged: the renewal of its session",
-            _ => "",
+            Some((Renewal::Renewed, _)) => Some(true),
+            Some(_)
+                if has_session
+                    && evidence.is_shared
+                    && !requests.any(|it| it.target.begins_session()) =>
+            {
+                return Err(SessionFromElsewhere);
+            }
+            _ => has_session.then_some(false),
         };
-        shown(format!(
-            "It used keys in a surviving Region as {arns}{session}"
-        ))
+        let arns = arns.iter().cloned().collect();
+        shown(UsedKeysAs { arns, is_renewed })
     }
 
     fn comeback(&self, evidence: &GatewayEvidence) -> Support {
         if evidence.losses.is_empty() {
-            return not_applicable("No Region was lost");
+            return not_applicable(NoLoss);
         }
         let Some(back) = &self.application.returned else {
-            return Err(
-                "The Region did not return; add a step that brings it back, or --waive return"
-                    .to_owned(),
-            );
+            return Err(NoReturn);
         };
         let writes = evidence.data.outage_writes(&evidence.losses);
-        let count: usize = writes.values().map(|it| it.items.len()).sum();
-        let parts = [
-            back.restart
-                .as_ref()
-                .map(|_| ", also after a restart".to_owned()),
-            back.check
-                .as_ref()
-                .map(|_| ", and your check succeeded".to_owned()),
-            (count > 0).then(|| {
-                format!(
-                    "; it can read the {} that it wrote during the outage",
-                    counted(count, "record")
-                )
-            }),
-        ];
-        shown(parts.into_iter().flatten().fold(
-            "It served when the Region was back".to_owned(),
-            |all, it| all + &it,
-        ))
+        let readable = writes
+            .values()
+            .filter(|it| it.obstacle.is_none() && !it.has_unchecked);
+        shown(ServedAfterReturn {
+            was_restarted: back.restart.as_ref().is_some_and(|it| it.error.is_none()),
+            was_checked: back.check.is_some(),
+            readable: readable.map(|it| it.items.len()).sum(),
+        })
     }
 
-    fn check_sts(&self) -> Result<(), String> {
+    fn check_sts(&self) -> Result<(), Statement> {
         let Ok(evidence) = self.run.evidence else {
             return Ok(());
         };
@@ -600,18 +559,10 @@ impl<'a> Proof<'a> {
         if evidence.has_global_sts
             && requests.any(|it| it.target.service == "sts" && is_essential(&it.target))
         {
-            return Err(
-                "With `sts_regional_endpoints = legacy` it would get its credentials from \
-                        us-east-1, which a local endpoint hides; remove that setting"
-                    .to_owned(),
-            );
+            return Err(GlobalSts);
         }
         match evidence.has_unplaced_sts {
-            true => Err(
-                "It got credentials by a web identity, whose requests name no Region; make \
-                         sure that it uses a surviving Region's STS endpoint, and waive this claim"
-                    .to_owned(),
-            ),
+            true => Err(WebIdentity),
             false => Ok(()),
         }
     }

@@ -3,33 +3,30 @@
 use meridian_local::call_fault::key_name;
 use meridian_report::Verdict::{Failed, Inconclusive, Passed};
 
-use super::{Judgement, RecordedRun, names};
+use super::{
+    Judgement, RecordedRun,
+    statement::{CauseFound, CheckKind, SkippedTarget, Statement::*},
+};
 use crate::{
     application::{
-        claims::Claim,
         data::{DataReport, KeyObstacle},
         evidence::GatewayEvidence,
         requests::RequestSource,
     },
-    wording::counted,
+    definition::Claim,
 };
 
-const NEVERTHELESS: &str = ", but the probe and the check succeeded";
-const TARGET: &str = "target: app unreadable";
+const TARGET: CheckKind = CheckKind::UnreadableTarget;
 
 impl Judgement {
     pub(super) fn judge_data(&mut self, run: &RecordedRun<'_>) {
-        let evidence = run.evidence.and_then(|it| match self.data.is_empty() {
-            true => Err("no Region was lost while another survived"),
-            false => Ok(it),
-        });
-        let evidence = match evidence {
-            Ok(evidence) => evidence,
-            Err(why) if run.targets.app_unreadable.is_some() => {
-                let sentence = format!("Your data was not checked: {why}");
-                return self.conclude(Some(TARGET), Inconclusive, sentence);
+        let evidence = match run.evidence {
+            Ok(evidence) if !self.data.is_empty() => evidence,
+            _ if run.targets.app_unreadable.is_none() => return,
+            Ok(_) => return self.conclude(Some(TARGET), Inconclusive, NoLoss),
+            Err(why) => {
+                return self.conclude(Some(TARGET), Inconclusive, RequestsUnseen(why.into()));
             }
-            Err(_) => return,
         };
         for report in self.data.clone() {
             self.judge_ciphertexts(run, evidence, &report);
@@ -48,10 +45,7 @@ impl Judgement {
                     .iter()
                     .any(|it| evidence.data.names_of(it.key).contains(key_name(name)))
             {
-                let sentence = format!(
-                    "--accept-unreadable names {name}, but no request has used a key by that name"
-                );
-                self.conclude(None, Inconclusive, sentence);
+                self.warnings.push(UnknownAcceptedKey(name.clone()));
             }
         }
     }
@@ -65,10 +59,7 @@ impl Judgement {
     ) -> bool {
         let sources = [RequestSource::Check, RequestSource::Application];
         let mut requests = sources.into_iter().flat_map(|it| evidence.requests.of(it));
-        let is_for_check = |at_ms| {
-            let mut checks = run.checks();
-            checks.any(|it| (it.from_ms..=it.to_ms + evidence.max_delay_ms).contains(&at_ms))
-        };
+        let is_for_check = |at_ms| run.checks().any(|it| evidence.is_during(it, at_ms));
         // A program may read its keys only when it starts.
         let is_for_start = |at_ms| {
             let mut starts = run.application.into_iter().flat_map(|it| &it.restarts);
@@ -89,47 +80,39 @@ impl Judgement {
         evidence: &GatewayEvidence,
         report: &DataReport,
     ) {
-        let all = counted(report.ciphertexts, "ciphertext");
-        let lost = names(&report.lost);
+        let (of, lost) = (report.ciphertexts, &report.lost);
         let unaccepted = report
             .obstacles
             .iter()
             .filter(|it| !run.accepts(&it.0.names));
         let (bypassed, refuting): (Vec<_>, Vec<_>) =
             unaccepted.partition(|it| self.is_read_otherwise(run, evidence, it.0));
-        let sentence = |causes: &[(&KeyObstacle, &u64)]| {
-            let others = match causes.len() {
-                0 | 1 => String::new(),
-                count => format!("; and {}", counted(count - 1, "other cause")),
-            };
-            let count: u64 = causes.iter().map(|it| it.1).sum();
-            let detail = &causes.first()?.0.obstacle.detail;
-            Some(format!(
-                "{count} of your {all} would be unreadable without {lost} ({detail}{others})"
-            ))
+        let statement = |causes: &[(&KeyObstacle, &u64)]| {
+            Some(Unreadable {
+                count: causes.iter().map(|it| it.1).sum(),
+                of,
+                lost: lost.clone(),
+                first: causes.first()?.0.obstacle.clone(),
+                causes: causes.len(),
+            })
         };
-        if let Some(sentence) = sentence(&refuting) {
-            self.object(Claim::EarlierData, Failed, &sentence);
+        if let Some(statement) = statement(&refuting) {
+            self.object(Claim::EarlierData, Failed, &statement);
             refuting
                 .iter()
-                .for_each(|it| self.add_finding(it.0.finding()));
+                .for_each(|it| self.add_finding(CauseFound::of_key(it.0)));
         }
         let doubts = [
-            sentence(&bypassed).map(|it| it + NEVERTHELESS),
-            (report.unchecked > 0).then(|| {
-                format!(
-                    "{} of your {all} could not be checked without {lost}",
-                    report.unchecked
-                )
+            statement(&bypassed).map(|it| UserTestsSucceeded(it.into())),
+            (report.unchecked > 0).then(|| Unchecked {
+                count: report.unchecked,
+                of,
+                lost: lost.clone(),
             }),
-            evidence
-                .gap
-                .as_ref()
-                .map(|gap| format!("Some of your data was missed, because {gap}")),
+            evidence.gap.clone().map(RequestsMissed),
         ];
         for doubt in doubts.into_iter().flatten() {
-            self.object(Claim::EarlierData, Inconclusive, &doubt);
-            self.conclude(None, Inconclusive, doubt);
+            self.doubt(Claim::EarlierData, doubt);
         }
     }
 
@@ -145,42 +128,35 @@ impl Judgement {
             .iter()
             .filter(|it| !run.accepts(&it.0.names))
         {
-            let sentence = format!(
-                "{} of your setup would be unreadable without {} ({})",
-                counted(*count, "ciphertext"),
-                names(&report.lost),
-                cause.obstacle.detail
-            );
+            let statement = UnreadableOfSetup {
+                count: *count,
+                lost: report.lost.clone(),
+                obstacle: cause.obstacle.clone(),
+            };
             // What the application may not decrypt may be meant for another program.
             if cause.obstacle.kind.is_denial() || self.is_read_otherwise(run, evidence, cause) {
-                self.object(Claim::EarlierData, Inconclusive, &sentence);
-                self.conclude(None, Inconclusive, sentence);
+                self.doubt(Claim::EarlierData, statement);
             } else {
-                self.object(Claim::EarlierData, Failed, &sentence);
-                self.add_finding(cause.finding());
+                self.object(Claim::EarlierData, Failed, &statement);
+                self.add_finding(CauseFound::of_key(cause));
             }
         }
     }
 
     fn judge_signatures(&mut self, run: &RecordedRun<'_>, report: &DataReport) {
-        let lost = names(&report.lost);
         let has_own_way = self.has_own_way(run);
         for cause in report
             .verifying_obstacles
             .iter()
             .filter(|it| !run.accepts(&it.names))
         {
-            let sentence = format!(
-                "Without {lost}, KMS cannot verify your earlier MACs or signatures ({})",
-                cause.obstacle.detail
-            );
+            let statement = CannotVerify(report.lost.clone(), cause.obstacle.clone());
             if has_own_way {
-                let sentence = sentence + NEVERTHELESS;
-                self.object(Claim::EarlierData, Inconclusive, &sentence);
-                self.conclude(None, Inconclusive, sentence);
+                let statement = UserTestsSucceeded(statement.into());
+                self.doubt(Claim::EarlierData, statement);
             } else {
-                self.object(Claim::EarlierData, Failed, &sentence);
-                self.add_finding(cause.finding());
+                self.object(Claim::EarlierData, Failed, &statement);
+                self.add_finding(CauseFound::of_key(cause));
             }
         }
         for cause in report
@@ -188,16 +164,13 @@ impl Judgement {
             .iter()
             .filter(|it| !run.accepts(&it.names))
         {
-            let sentence = format!(
-                "Without {lost}, KMS cannot verify or repeat your earlier signatures or shared secrets ({})",
-                cause.obstacle.detail
-            );
+            let statement = CannotSign(report.lost.clone(), cause.obstacle.clone());
             // Verifiers may have kept the public key, which only the user's check can tell.
             if !has_own_way {
-                let advice = format!("{sentence}; add a --check that verifies one");
+                let advice = NeedsVerifyingCheck(statement.clone().into());
                 self.object(Claim::EarlierData, Inconclusive, &advice);
             }
-            self.conclude(None, Inconclusive, sentence);
+            self.conclude(None, Inconclusive, statement);
         }
     }
 
@@ -217,15 +190,14 @@ impl Judgement {
             true => Failed,
             false if unreadable + unchecked > limit || evidence.gap.is_some() => Inconclusive,
             false if !evidence.data.services.is_empty() => {
-                let why = "other AWS services hold some of the data";
-                return self.not_judged.push(("app unreadable".to_owned(), why));
+                return self.skipped.push(SkippedTarget::DataInOtherServices);
             }
             false => Passed,
         };
-        let sentence = format!(
-            "{} would be unreadable, and {unchecked} could not be checked",
-            counted(unreadable, "ciphertext")
-        );
-        self.conclude(Some(TARGET), verdict, sentence);
+        let statement = UnreadableInTotal {
+            unreadable,
+            unchecked,
+        };
+        self.conclude(Some(TARGET), verdict, statement);
     }
 }

@@ -8,7 +8,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{tests::outcome, *};
+use super::{
+    tests::{outcome, rendered},
+    *,
+};
 use crate::application::recovery::Sample;
 
 fn take<T: DeserializeOwned>(value: &Value) -> T {
@@ -20,18 +23,18 @@ fn judged(recording: &Value) -> Value {
     let flags = &recording["flags"];
     let end_ms = take(&run["end_ms"]);
     let seen = &run["application"];
-    let application = ApplicationReport {
+    let application = ApplicationLog {
         restarts: take(&seen["restarts"]),
         checks: take(&seen["checks"]),
         failover: take(&seen["failover"]),
         ended: take(&seen["ended"]),
         returned: take(&seen["returned"]),
-        ..ApplicationReport::new("", &take::<Vec<Sample>>(&run["samples"]), 0, end_ms)
+        ..ApplicationLog::new("", &take::<Vec<Sample>>(&run["samples"]), 0, end_ms)
     };
     let mut waive: Vec<Claim> = take(&flags["waive"]);
     // Such a recording ends with the outage.
     waive.extend(application.returned.is_none().then_some(Claim::Return));
-    let judgement = judge(&RecordedRun {
+    let judgement = rendered(&RecordedRun {
         plan: &ApplicationPlan {
             waive,
             ..take(&run["plan"])

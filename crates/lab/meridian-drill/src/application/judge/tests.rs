@@ -2,16 +2,18 @@
 
 use clap::ValueEnum;
 use kms_failover::Cause;
+use kms_failover::outage::Obstacle;
 use meridian_local::{
     key_use::{CallerId, KeyUse},
     recording::{RecordedRequest, RequestResult, RequestTarget},
 };
-use meridian_replicas::{Decryption, Obstacle};
+use meridian_replicas::Decryption;
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use std::collections::BTreeMap;
 
 use super::*;
 use crate::application::recovery::{Sample, needs_more_time};
+use crate::application::render::RenderedJudgement;
 
 pub(super) const HOME: &str = "us-east-1";
 pub(super) const SPARE: &str = "eu-west-1";
@@ -287,15 +289,15 @@ impl Simulation {
         });
     }
 
-    fn judge(&self, service: Service, is_strict: bool) -> Judgement {
-        judge(&RecordedRun {
+    fn judge(&self, service: Service, is_strict: bool) -> RenderedJudgement {
+        rendered(&RecordedRun {
             plan: &ApplicationPlan {
                 probe: Some(String::new()),
                 // These services only write, and are never restarted.
                 waive: Claim::value_variants().into(),
                 ..ApplicationPlan::default()
             },
-            application: Some(&ApplicationReport::new("", &self.samples, 0, self.now_ms)),
+            application: Some(&ApplicationLog::new("", &self.samples, 0, self.now_ms)),
             evidence: Ok(&self.evidence),
             faults: &self.faults,
             stalls: &self.stalls,
@@ -344,7 +346,11 @@ pub(super) fn unavailable() -> RequestResult {
     RequestResult::Failed("ServiceUnavailableException".into())
 }
 
-pub(super) fn outcome(judgement: &Judgement) -> Verdict {
+pub(super) fn rendered(run: &RecordedRun<'_>) -> RenderedJudgement {
+    crate::application::render(judge(run))
+}
+
+pub(super) fn outcome(judgement: &RenderedJudgement) -> Verdict {
     Verdict::overall(judgement.checks.iter().map(|it| it.outcome))
 }
 
@@ -476,7 +482,7 @@ fn a_runbooks_requests_are_its_own_and_a_health_check_only_warns() {
         });
         let judgement = run.judge(service, true);
         assert_eq!(outcome(&judgement), verdict, "{operation}");
-        assert!(judgement.summary.concat().contains(named), "{judgement:#?}");
+        assert!(judgement.summary.contains(named), "{judgement:#?}");
     }
 }
 
@@ -576,7 +582,7 @@ fn a_health_check_is_no_use_of_the_lost_region() {
     run.encrypt(service, SPARE, 0);
     let judgement = run.judge(service, true);
     assert_eq!(outcome(&judgement), Inconclusive);
-    assert!(judgement.summary[0].ends_with("--lost eu-west-1."));
+    assert!(judgement.summary.contains("--lost eu-west-1."));
 }
 
 #[test]
@@ -604,8 +610,8 @@ fn without_a_probe_a_health_check_elsewhere_is_no_recovery() {
         Vec::new(),
         true,
     );
-    let application = ApplicationReport::new("", &run.samples, 0, run.now_ms);
-    let judgement = judge(&RecordedRun {
+    let application = ApplicationLog::new("", &run.samples, 0, run.now_ms);
+    let judgement = rendered(&RecordedRun {
         plan: &ApplicationPlan::default(),
         application: Some(&application),
         evidence: Ok(&run.evidence),

@@ -1,21 +1,20 @@
 //! Explains an outage of the application by its own requests. Pure.
 
+use kms_failover::outage::{FailureCause, Obstacle};
 use meridian_local::{
     key_use::uses_key,
     recording::{RequestResult, RequestTarget},
 };
-use meridian_replicas::Obstacle;
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
 };
 
-use super::{
-    cause::{FailureCause, Finding},
+use super::statement::{CauseFound, Sequel, Statement};
+use crate::application::{
     evidence::GatewayEvidence,
-    requests::{RequestSource, UserRequest, describe, is_essential, loss_at},
+    requests::{RequestSource, UserRequest, is_essential, loss_at},
 };
-use crate::wording::time;
 
 /// A shorter wait for a silent Region is an ordinary timeout.
 pub(super) const MIN_HANG_MS: u64 = 5_000;
@@ -30,7 +29,7 @@ pub(super) fn diagnose(
     period: Range<u64>,
     has_relapsed: bool,
     wait_ms: u64,
-) -> Vec<Finding> {
+) -> Vec<CauseFound> {
     let all = evidence.requests.of(source);
     let during = Vec::from_iter(all.clone().filter(|it| period.contains(&it.at_ms)));
     let failed = during.iter().filter(|it| it.has_failed());
@@ -118,10 +117,11 @@ pub(super) fn diagnose(
         None => Vec::from_iter(failed.take(1).map(|it| {
             // These failed outside the lost Regions, so a copy in another one would not help.
             let is_data_plane = it.target.service == "kms" || it.target.is_emulated();
-            match is_data_plane || served.contains(it.purpose()) {
-                true => FailureCause::FailedRequests.because(outcome(it)),
-                false => FailureCause::of_unmet(&it.target).because(outcome(it)),
-            }
+            let cause = match is_data_plane || served.contains(it.purpose()) {
+                true => FailureCause::FailedRequests,
+                false => cause_of_unmet(&it.target),
+            };
+            found(cause, it, Sequel::Unknown)
         })),
     }
 }
@@ -148,14 +148,14 @@ impl Outage<'_> {
     }
 
     /// Explains a request that a lost Region left unanswered.
-    fn explain(&self, request: &UserRequest) -> Finding {
-        let seen = outcome(request);
+    fn explain(&self, request: &UserRequest) -> CauseFound {
         let waited_ms = self.wait_ms.max(self.waited_ms(request));
         if request.result == RequestResult::NoResponse && waited_ms >= MIN_HANG_MS {
-            let waited = time(waited_ms);
-            return FailureCause::Hang.because(format!(
-                "{seen}, and the application waited {waited} or more"
-            ));
+            return found(
+                FailureCause::Hang,
+                request,
+                Sequel::Waited { ms: waited_ms },
+            );
         }
         let losses = self
             .evidence
@@ -183,46 +183,42 @@ impl Outage<'_> {
         let moves_others = is_kms && now.iter().any(|it| uses_key(&it.target.operation));
         let writes_in_both = loss_at(&self.evidence.losses, request.at_ms)
             .is_some_and(|it| request.purpose() == "Encrypt" && self.evidence.writes_in_both(it));
-        match first_move_ms {
+        let (cause, sequel) = match first_move_ms {
             _ if writes_in_both && !self.has_relapsed && (is_prompt || first_move_ms.is_none()) => {
                 let is_partial = moves_others;
-                FailureCause::WritesNeedBoth { is_partial }
-                    .because(format!("{seen}; it writes in two Regions, and needs both"))
+                (
+                    FailureCause::WritesNeedBoth { is_partial },
+                    Sequel::NeedsBothRegions,
+                )
             }
-            None if moves_others => {
-                let cause = match request.purpose() {
-                    "Decrypt" => FailureCause::ReadsOnlyAtHome,
-                    _ => FailureCause::PartialFailover,
-                };
-                cause.because(format!(
-                    "{seen}; other operations failed over, but this one did not"
-                ))
-            }
+            None if moves_others => match request.purpose() {
+                "Decrypt" => (FailureCause::ReadsOnlyAtHome, Sequel::OthersFailedOver),
+                _ => (FailureCause::PartialFailover, Sequel::OthersFailedOver),
+            },
             None if !is_kms || !earlier.iter().any(|it| is_same(&it)) => {
                 let resource = request.target.key.iter().filter(|_| !is_kms);
-                FailureCause::of_unmet(&request.target)
-                    .because(format!("{seen}, and was not sent to another Region"))
-                    .about(resource)
+                let cause = cause_of_unmet(&request.target);
+                return found(cause, request, Sequel::NotSentElsewhere).about(resource);
             }
             Some(at_ms) if !self.has_relapsed && !is_prompt => {
-                FailureCause::SlowFailover.because(format!(
-                    "{seen}; another Region first served it {} after the fault",
-                    time(at_ms - self.period.start)
-                ))
+                let ms = at_ms - self.period.start;
+                (
+                    FailureCause::SlowFailover,
+                    Sequel::ServedElsewhereAfter { ms },
+                )
             }
-            _ => FailureCause::PartialFailover
-                .because(format!("{seen}; it failed over only some of the time")),
-        }
+            _ => (FailureCause::PartialFailover, Sequel::SometimesFailedOver),
+        };
+        found(cause, request, sequel)
     }
 }
 
-fn explain_refusal(evidence: &GatewayEvidence, request: &UserRequest) -> Vec<Finding> {
+fn explain_refusal(evidence: &GatewayEvidence, request: &UserRequest) -> Vec<CauseFound> {
     let RequestResult::Refused(code) = &request.result else {
         return Vec::new();
     };
     let RequestTarget { region, key, .. } = &request.target;
     let named_region = key.as_deref().and_then(|name| name.split(':').nth(3));
-    let seen = outcome(request);
     let cause = match loss_at(&evidence.losses, request.at_ms) {
         Some(loss) if loss.lost.contains(region) => return Vec::new(),
         Some(loss) if !loss.survivors.contains(region) => FailureCause::UnknownRegion,
@@ -242,15 +238,14 @@ fn explain_refusal(evidence: &GatewayEvidence, request: &UserRequest) -> Vec<Fin
             [] => FailureCause::RefusedRequests,
             obstacles => {
                 let finding = |obstacle: &Obstacle| {
-                    FailureCause::Key(obstacle.kind, obstacle.cause)
-                        .because(format!("{seen}: {}", obstacle.detail))
+                    found(obstacle.into(), request, Sequel::Obstacle(obstacle.clone()))
                         .about([request.key_name()])
                 };
                 return obstacles.iter().map(finding).collect();
             }
         },
     };
-    vec![cause.because(seen).about([request.key_name()])]
+    vec![found(cause, request, Sequel::Unknown).about([request.key_name()])]
 }
 
 /// Each service has its own code, such as `NoSuchBucket` or `ParameterNotFound`.
@@ -259,11 +254,14 @@ fn is_about_missing_resource(code: &str) -> bool {
     parts.iter().any(|part| code.contains(part))
 }
 
-fn outcome(request: &UserRequest) -> String {
-    let result = match &request.result {
-        RequestResult::Refused(code) | RequestResult::Failed(code) => code,
-        RequestResult::NoResponse => "no response",
-        RequestResult::Succeeded => "a response",
-    };
-    format!("{} got {result}", describe(&request.target))
+pub(super) fn cause_of_unmet(target: &RequestTarget) -> FailureCause {
+    FailureCause::of_unmet(&target.service, &target.operation)
+}
+
+fn found(cause: FailureCause, request: &UserRequest, sequel: Sequel) -> CauseFound {
+    let target = request.target.clone().into();
+    CauseFound::new(
+        cause,
+        Statement::Request(target, request.result.clone(), sequel),
+    )
 }

@@ -1,21 +1,13 @@
-//! The figures and checks of the application, computed from its probes.
+//! The application's probes and commands, and their figures.
 
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use super::{
-    Finding,
-    claims::ClaimResult,
-    data::DataReport,
-    recovery::{FaultRecovery, RecoveryState, Sample},
-    requests::RequestBucket,
-};
+use super::recovery::Sample;
 use crate::{
-    checks::Checks,
     definition::{Targets, Time},
     figures::{Measure, Phase, Unit},
     stalls::Stall,
-    wording::time,
 };
 
 /// Further kinds of errors are counted, but not listed.
@@ -57,15 +49,6 @@ pub struct RegionReturn {
     pub check: Option<CommandRun>,
 }
 
-/// The median time of a successful probe.
-#[derive(Debug, Clone, Copy, Serialize)]
-pub struct ProbeLatency {
-    /// Before the first fault.
-    pub before_ms: u64,
-    /// In the steady fault in which it was longest.
-    pub during_ms: u64,
-}
-
 /// A run of the user's check or failover command during a fault.
 #[derive(Debug, Clone, Serialize)]
 #[cfg_attr(test, derive(serde::Deserialize))]
@@ -80,9 +63,9 @@ pub struct CommandRun {
     pub error: Option<String>,
 }
 
-/// How the application fared.
+/// What the drill saw of the application itself.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct ApplicationReport {
+pub struct ApplicationLog {
     /// The URL or the command that was probed.
     pub probe: String,
     /// The probes since the first step.
@@ -101,18 +84,6 @@ pub struct ApplicationReport {
     pub ended: Option<String>,
     /// The end of its output, if the drill started it.
     pub output: Option<String>,
-    /// The verdict on it, as the headline states it: one sentence per line.
-    pub summary: String,
-    /// What the drill has shown, refuted or not checked.
-    pub claims: Vec<ClaimResult>,
-    /// The ARNs of the callers of its successful KMS requests.
-    pub identities: Vec<String>,
-    /// The causes of its failures, with their fixes.
-    pub findings: Vec<Finding>,
-    /// How it fared during each fault.
-    pub recovery: Vec<FaultRecovery>,
-    /// Its data without each lost Region.
-    pub data: Vec<DataReport>,
     /// Its restarts.
     pub restarts: Vec<RestartAttempt>,
     /// The runs of its check.
@@ -121,12 +92,6 @@ pub struct ApplicationReport {
     pub failover: Option<CommandRun>,
     /// What it did after the outage; absent if no Region was lost and has returned.
     pub returned: Option<RegionReturn>,
-    /// Absent without successful probes before and during a fault.
-    pub latency: Option<ProbeLatency>,
-    /// The services that it has called.
-    pub services: BTreeSet<String>,
-    /// Its requests over time.
-    pub requests: Vec<RequestBucket>,
     /// Why one of the user's profiles has the cluster's identity instead of its role.
     #[serde(skip)]
     pub(super) role_problem: Option<String>,
@@ -150,7 +115,7 @@ pub struct Outage {
     pub errors: u64,
 }
 
-impl ApplicationReport {
+impl ApplicationLog {
     pub(super) fn new(probe: &str, samples: &[Sample], since_ms: u64, end_ms: u64) -> Self {
         let mut report = Self {
             probe: probe.to_owned(),
@@ -225,46 +190,6 @@ impl ApplicationReport {
         }
     }
 
-    /// Whether it served again only because a fault ended.
-    pub fn needed_fault_to_end(&self) -> bool {
-        self.recovery.iter().any(FaultRecovery::needed_fault_to_end)
-            || self.restarts.iter().any(|it| it.error.is_some())
-    }
-
-    /// Returns each fault and command: its time, what it was, and how the application fared.
-    pub fn timeline(&self) -> Vec<(u64, &str, String)> {
-        let faults = self.recovery.iter().map(|it| {
-            let words = match it.state {
-                RecoveryState::Unaffected if self.has_no_probe => {
-                    "some of its requests succeeded".to_owned()
-                }
-                _ => it.in_words(),
-            };
-            (it.from_ms, it.fault.as_str(), words)
-        });
-        let event = |what, good, from_ms: u64, to_ms: u64, error: &Option<String>| {
-            let result = if error.is_some() { "failed" } else { good };
-            (
-                from_ms,
-                what,
-                format!("{result} after {}", time(to_ms - from_ms)),
-            )
-        };
-        let back = self.returned.iter();
-        let restarts = self.restarts.iter();
-        let restarts = restarts.chain(back.clone().flat_map(|it| &it.restart));
-        let restarts =
-            restarts.map(|it| event("restart", "served", it.from_ms, it.to_ms, &it.error));
-        let checks = self.checks.iter().chain(back.flat_map(|it| &it.check));
-        let checks = checks.map(|it| ("check", it));
-        let commands = checks.chain(self.failover.iter().map(|it| ("failover", it)));
-        let commands =
-            commands.map(|(what, it)| event(what, "succeeded", it.from_ms, it.to_ms, &it.error));
-        let mut all = Vec::from_iter(faults.chain(restarts).chain(commands));
-        all.sort();
-        all
-    }
-
     /// Returns the application's two figures.
     pub fn measures(&self, targets: &Targets) -> [Measure; 2] {
         let measure = |name, unit, value, until| Measure {
@@ -296,40 +221,19 @@ impl ApplicationReport {
             .with_target(targets.app_rto.map(Time::as_ms)),
         ]
     }
-
-    /// Adds the checks that hold whatever the targets are.
-    pub fn judge(&self, checks: &mut Checks) {
-        let detail = match &self.ended {
-            Some(how) => format!("it ended with {how}"),
-            None => format!("{} of {} probes failed", self.errors, self.probes),
-        };
-        checks.add(
-            "the application works in the end",
-            self.rto_ms.is_some() && self.ended.is_none(),
-            detail,
-        );
-        // Otherwise an application that uses another endpoint would pass every drill.
-        if let Some(calls) = self.kms_calls {
-            let detail = match calls {
-                0 => "no request reached the endpoint of `meridian local env`".to_owned(),
-                _ => format!("{calls} KMS requests succeeded"),
-            };
-            checks.add("the application uses this cluster", calls > 0, detail);
-        }
-    }
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
 
-    pub(crate) fn report(probes: &[(u64, u64, bool)]) -> ApplicationReport {
+    pub(crate) fn report(probes: &[(u64, u64, bool)]) -> ApplicationLog {
         let sample = |&(from_ms, to_ms, is_ok): &(u64, u64, bool)| Sample {
             from_ms,
             to_ms,
             error: (!is_ok).then(|| "HTTP 500".to_owned()),
         };
-        ApplicationReport::new(
+        ApplicationLog::new(
             "",
             &probes.iter().map(sample).collect::<Vec<_>>(),
             100,
@@ -388,9 +292,7 @@ pub(crate) mod tests {
     #[test]
     fn without_a_final_success_there_is_no_recovery() {
         for probes in [&[][..], &[(100, 110, true), (200, 210, false)]] {
-            let mut checks = Checks::default();
-            report(probes).judge(&mut checks);
-            assert!(!checks.into_list()[0].held);
+            assert_eq!(report(probes).rto_ms, None);
         }
     }
 }

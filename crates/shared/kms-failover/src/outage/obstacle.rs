@@ -1,7 +1,8 @@
 //! What keeps a program from using its key in another Region, as reports name it.
 
-use kms_failover::Cause;
 use serde::{Deserialize, Serialize};
+
+use crate::Cause;
 
 /// The name of an obstacle in released reports and in users' waivers. Some cover several causes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

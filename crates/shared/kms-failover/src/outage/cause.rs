@@ -1,29 +1,10 @@
-//! The causes that a drill names. The judge compares only their types and subjects.
+//! Why a program fails in an outage, and what usually fixes that.
 
-use kms_failover::Cause;
-use meridian_local::recording::RequestTarget;
-use meridian_replicas::{Obstacle, ObstacleKind};
-use serde::Serialize;
-use std::collections::BTreeSet;
-
-/// The cause of a failure, and its usual fix.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Finding {
-    /// A stable name, such as `no-failover`.
-    pub cause: &'static str,
-    /// What the drill saw.
-    pub detail: String,
-    /// What to do.
-    pub fix: &'static str,
-    #[serde(skip)]
-    pub(super) kind: FailureCause,
-    /// The names of the key or resource that it is about, if any.
-    #[serde(skip)]
-    subject: BTreeSet<String>,
-}
+use super::{Obstacle, ObstacleKind};
+use crate::Cause;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FailureCause {
+pub enum FailureCause {
     /// Without a cause, only the error code is known.
     Key(ObstacleKind, Option<Cause>),
     NoFailover,
@@ -48,31 +29,25 @@ pub(super) enum FailureCause {
     Unexplained,
 }
 
-impl Finding {
-    pub(super) fn of_obstacle(obstacle: &Obstacle) -> Self {
-        FailureCause::Key(obstacle.kind, obstacle.cause).because(&obstacle.detail)
-    }
-
-    pub(super) fn about<T: Into<String>>(mut self, names: impl IntoIterator<Item = T>) -> Self {
-        self.subject.extend(names.into_iter().map(Into::into));
-        self
-    }
-
-    /// Whether both describe one defect, as different faults and requests show it.
-    pub(super) fn is_same(&self, other: &Self) -> bool {
-        use FailureCause::{Key, WritesNeedBoth};
-        let is_same_kind = match (self.kind, other.kind) {
-            (Key(one, None), Key(other, _)) | (Key(one, _), Key(other, None)) => one == other,
-            (WritesNeedBoth { .. }, WritesNeedBoth { .. }) => true,
-            (one, other) => one == other || one.is_about_failover() && other.is_about_failover(),
-        };
-        is_same_kind && (self.subject == other.subject || !self.subject.is_disjoint(&other.subject))
+impl From<&Obstacle> for FailureCause {
+    fn from(obstacle: &Obstacle) -> Self {
+        Self::Key(obstacle.kind, obstacle.cause)
     }
 }
 
 impl FailureCause {
+    /// Whether one defect may show as both, in different faults and requests.
+    pub fn is_like(self, other: Self) -> bool {
+        use FailureCause::{Key, WritesNeedBoth};
+        match (self, other) {
+            (Key(one, None), Key(other, _)) | (Key(one, _), Key(other, None)) => one == other,
+            (WritesNeedBoth { .. }, WritesNeedBoth { .. }) => true,
+            (one, other) => one == other || one.is_about_failover() && other.is_about_failover(),
+        }
+    }
+
     /// Whether it says if and when the application fails over.
-    pub(super) fn is_about_failover(self) -> bool {
+    pub fn is_about_failover(self) -> bool {
         matches!(
             self,
             Self::NoFailover | Self::SlowFailover | Self::PartialFailover
@@ -80,27 +55,18 @@ impl FailureCause {
     }
 
     /// Returns the cause if nothing made up for a request to a lost Region.
-    pub(super) fn of_unmet(target: &RequestTarget) -> Self {
-        match target.service.as_str() {
-            "sts" => Self::StsDependency,
-            "iam" => Self::IamDependency,
-            _ if target.is_emulated() => Self::ServiceDependency,
-            _ if target.operation == "UpdatePrimaryRegion" => Self::Promotion,
-            _ => Self::NoFailover,
+    pub fn of_unmet(service: &str, operation: &str) -> Self {
+        match (service, operation) {
+            ("sts", _) => Self::StsDependency,
+            ("iam", _) => Self::IamDependency,
+            ("kms", "UpdatePrimaryRegion") => Self::Promotion,
+            ("kms" | "cloudtrail", _) => Self::NoFailover,
+            _ => Self::ServiceDependency,
         }
     }
 
-    pub(super) fn because(self, detail: impl Into<String>) -> Finding {
-        Finding {
-            cause: self.name(),
-            detail: detail.into(),
-            fix: self.fix(),
-            kind: self,
-            subject: BTreeSet::new(),
-        }
-    }
-
-    fn name(self) -> &'static str {
+    /// Returns its name in reports.
+    pub fn name(self) -> &'static str {
         match self {
             Self::Key(_, Some(cause)) => cause.name(),
             Self::Key(ObstacleKind::SingleRegionKey, None) => Cause::SingleRegionKey.name(),
@@ -127,7 +93,8 @@ impl FailureCause {
         }
     }
 
-    fn fix(self) -> &'static str {
+    /// Returns what to do.
+    pub fn fix(self) -> &'static str {
         match self {
             Self::Key(kind, cause) => cause.map_or(kind.fix(), Cause::fix),
             Self::NoFailover => "Send the request to another Region when it fails or times out.",

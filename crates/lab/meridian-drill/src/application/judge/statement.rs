@@ -1,0 +1,285 @@
+//! What the judge can say, as values. A `String` is a name, or the output of a user's command, and
+//! no rule reads it.
+
+use kms_failover::outage::{FailureCause, KeyJob, Obstacle};
+use kms_types::{KeyId, Region};
+use meridian_local::recording::{RequestResult, RequestTarget};
+use std::collections::BTreeSet;
+
+use crate::{
+    application::{data::KeyObstacle, recovery::FaultRecovery, unmet::UnmetRequest},
+    definition::Claim,
+};
+
+pub(crate) type Regions = BTreeSet<Region>;
+
+/// What a check of the report is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CheckKind {
+    RecoveryTarget,
+    UnreadableTarget,
+    FailoverCommand,
+    Restart,
+    UserCheck,
+    UsesLostRegion,
+    NoPromotion,
+    NoDependency,
+    Claim(Claim),
+    WorksInTheEnd,
+    UsesCluster,
+}
+
+/// Why a target is not judged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SkippedTarget {
+    RecoveryAfterFailedRestart,
+    RecoveryInShortenedDrill,
+    RecoveryWithoutApplication,
+    DataInOtherServices,
+}
+
+/// The cause of a failure.
+#[derive(Debug, Clone)]
+pub(crate) struct CauseFound {
+    pub(crate) cause: FailureCause,
+    pub(crate) seen: Statement,
+    /// The names of the key or resource that it is about, if any.
+    subject: BTreeSet<String>,
+}
+
+/// What followed a request that did not succeed.
+#[derive(Debug, Clone)]
+pub(crate) enum Sequel {
+    Unknown,
+    Waited { ms: u64 },
+    NeedsBothRegions,
+    OthersFailedOver,
+    NotSentElsewhere,
+    ServedElsewhereAfter { ms: u64 },
+    SometimesFailedOver,
+    Obstacle(Obstacle),
+}
+
+/// One result, or the reason why there is none.
+#[derive(Debug, Clone)]
+pub(crate) enum Statement {
+    // Qualifications of another statement.
+    MachineTooSlow(Box<Self>),
+    NeedsLongerFault(Box<Self>),
+    UserTestsSucceeded(Box<Self>),
+    MayNotMatter(Box<Self>),
+    NeedsVerifyingCheck(Box<Self>),
+    NeedsReadingCheck(Box<Self>),
+    InFault(Box<Self>, String),
+    AfterReturn(Box<Self>, Regions),
+
+    // Probes.
+    NoFault,
+    NoSteadyFault,
+    Shortened,
+    SomeRequestsSucceeded,
+    KeptServing,
+    RecoveredWithin {
+        ms: u64,
+    },
+    DuringFault(FaultRecovery),
+    NotRecovered(FaultRecovery),
+    MissedTarget {
+        errors: u64,
+        probes: u64,
+        rto_ms: Option<u64>,
+    },
+    FailedProbes {
+        errors: u64,
+        probes: u64,
+    },
+    Ended(String),
+    Unexplained {
+        error: Option<String>,
+        unseen_because: Option<String>,
+    },
+
+    // The user's commands.
+    FailoverSucceeded,
+    FailoverFailed(String),
+    FailoverNotRun,
+    Restarted {
+        ms: u64,
+    },
+    RestartUnchecked(String),
+    RestartFailed(String),
+    CheckNotRun,
+    CheckSucceeded {
+        faults: usize,
+    },
+    CheckFailed(String),
+    CheckFailedInFault {
+        why: String,
+        is_shortened: bool,
+    },
+    CheckReadNothing,
+
+    // Requests.
+    RequestsUnseen(String),
+    RequestsMissed(String),
+    KmsRequests(u64),
+    Request(Box<RequestTarget>, RequestResult, Sequel),
+    Unmet(Vec<UnmetRequest>),
+    Bypassed(Vec<UnmetRequest>),
+    RequestFailed(Box<UnmetRequest>),
+    AllRequestsMet,
+    UnknownProgramFailed,
+    OutageUntested {
+        lost: Regions,
+        used: Option<Region>,
+    },
+    FaultNotMet(String),
+    Promotion,
+    /// Without a pair, there are too many contexts to tell.
+    ContextStuck {
+        operation: String,
+        pair: Option<String>,
+    },
+
+    // Data.
+    NoLoss,
+    Obstacle(Obstacle),
+    /// `causes` counts the first one too.
+    Unreadable {
+        count: u64,
+        of: u64,
+        lost: Regions,
+        first: Obstacle,
+        causes: usize,
+    },
+    Unchecked {
+        count: u64,
+        of: u64,
+        lost: Regions,
+    },
+    UnreadableOfSetup {
+        count: u64,
+        lost: Regions,
+        obstacle: Obstacle,
+    },
+    CannotVerify(Regions, Obstacle),
+    CannotSign(Regions, Obstacle),
+    UnreadableInTotal {
+        unreadable: u64,
+        unchecked: u64,
+    },
+    UnknownAcceptedKey(String),
+
+    // The claim `serving`.
+    NeedsProbe,
+    ServedFromCache {
+        held_ms: u64,
+        unrepeated: Option<KeyJob>,
+    },
+    Served {
+        has_probe: bool,
+        faults: usize,
+        took_ms: u64,
+        only_at_start: Option<KeyJob>,
+    },
+
+    // `writes`.
+    NeverWrote,
+    WritesInTwoRegions,
+    NoWriteInSurvivor,
+    UnwrappedKey,
+    WritesServed(u64),
+
+    // `earlier-data`.
+    NoData,
+    ReadFromServices(Vec<&'static str>),
+    ServiceNotRead(&'static str),
+    EarlierDataUnread {
+        missing: MissingRead,
+        has_check: bool,
+    },
+    ReadEarlierData {
+        keys: usize,
+        is_at_start: bool,
+    },
+
+    // `starts`.
+    EachProbeStarts,
+    NotRestarted {
+        needs_command: bool,
+    },
+    OutlivesCommand,
+    Started {
+        ms: u64,
+        is_by_user: bool,
+    },
+
+    // `permissions`.
+    RanAsAdministrator {
+        arn: String,
+        role_problem: Option<String>,
+    },
+    UnnamedCallers,
+    NoKeyInSurvivor,
+    GlobalSts,
+    WebIdentity,
+    SessionFromElsewhere,
+    SessionNotRenewed {
+        held_ms: u64,
+    },
+    RenewalFailed(Box<RequestTarget>),
+    /// `is_renewed` is absent without a session.
+    UsedKeysAs {
+        arns: Vec<String>,
+        is_renewed: Option<bool>,
+    },
+
+    // `return`.
+    NoReturn,
+    NotServing,
+    OutageWritesUnchecked(Regions),
+    OutageWritesUnreadable(Regions, Obstacle),
+    NotReplicated(Box<RequestTarget>, Regions),
+    NeedsRestartAtHome(Box<Self>),
+    ServedAfterReturn {
+        was_restarted: bool,
+        was_checked: bool,
+        readable: usize,
+    },
+}
+
+/// Which read of earlier data a survivor has not seen.
+#[derive(Debug, Clone)]
+pub(crate) enum MissingRead {
+    /// Any after the start, with the reason why the check may not depend on that.
+    AfterStart(String),
+    NoDataUsed,
+    Any,
+    OfKey(KeyId),
+}
+
+impl CauseFound {
+    pub(super) fn new(cause: FailureCause, seen: Statement) -> Self {
+        let subject = BTreeSet::new();
+        Self {
+            cause,
+            seen,
+            subject,
+        }
+    }
+
+    pub(super) fn of_key(KeyObstacle { obstacle, names }: &KeyObstacle) -> Self {
+        Self::new(obstacle.into(), Statement::Obstacle(obstacle.clone())).about(names)
+    }
+
+    pub(super) fn about<T: Into<String>>(mut self, names: impl IntoIterator<Item = T>) -> Self {
+        self.subject.extend(names.into_iter().map(Into::into));
+        self
+    }
+
+    /// Whether both describe one defect, as different faults and requests show it.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.cause.is_like(other.cause)
+            && (self.subject == other.subject || !self.subject.is_disjoint(&other.subject))
+    }
+}
