@@ -69,7 +69,7 @@ WEAK: dict[str, dict[str, list[Any]]] = {
     "home-parameter": {"setting": ["parameter"], "at_home": ["setting"]},
     "home-secret": {"setting": ["secret"], "at_home": ["setting"]},
     "region-at-start": AT_START,
-    "hidden-by-health-check": AT_START | {"cache_s": [25], "health_check": HEALTH_CHECKS},
+    "hidden-by-health-check": AT_START | {"cache_s": [40], "health_check": HEALTH_CHECKS},
     "renewal-at-home": {"session": ["renewed-at-home"]},
     "stale-alias": {"keys": ["stale-alias"]},
     "legacy": {"keys": ["legacy"]},
@@ -251,6 +251,8 @@ class Service:
         if self.design.setting != "none":
             self.with_failover(self.read_setting)
         if self.design.health_check != "none":
+            # With a warm cache, the check needs no KMS either.
+            self.with_failover(lambda it: self.records.read(it, "old"))
             clients = [self.client("kms", region) for region in REGIONS]
             threading.Thread(target=self.check_health, args=[clients], daemon=True).start()
 

@@ -13,6 +13,8 @@ use crate::{
 /// Bounds the search for the parts of a pattern that match a Region.
 const MAX_BOUNDARIES: usize = 32;
 const REGION_KEY: &str = "aws:requestedregion";
+/// In the place of a Region, this variable stands for every one alike.
+const REGION: Symbol<'_> = Symbol::Variable(Some(REGION_KEY));
 
 impl Policy {
     /// Returns `false` only if the statement at `index` applies to a request in one Region whenever
@@ -44,14 +46,7 @@ impl Policy {
 fn may_differ<'a>(patterns: impl Iterator<Item = &'a [Template]>, regions: [&str; 2]) -> bool {
     let patterns = Vec::from_iter(patterns.map(|fields| {
         let fields = Vec::from_iter(fields.iter().map(Template::symbols));
-        let mut symbols = fields.join(&Symbol::Char(':'));
-        // In a regional value, this variable stands for every Region alike.
-        for symbol in &mut symbols {
-            if *symbol == Symbol::Variable(Some(REGION_KEY)) {
-                *symbol = Symbol::Many;
-            }
-        }
-        symbols
+        fields.join(&Symbol::Char(':'))
     }));
     let [first, second] = regions.map(|region| remainders(&patterns, region));
     first.is_none() || first != second
@@ -66,17 +61,22 @@ fn remainders<'a>(patterns: &'a [Vec<Symbol<'a>>], region: &str) -> Option<Remai
     for pattern in patterns {
         // An ARN's Region is before its fourth colon.
         let colons = (0..).zip(pattern).filter(|it| *it.1 == Symbol::Char(':'));
-        let head = pattern.get(..colons.map(|it| it.0).nth(3).unwrap_or(pattern.len()))?;
+        let (head, tail) =
+            pattern.split_at_checked(colons.map(|it| it.0).nth(3).unwrap_or(pattern.len()))?;
+        if tail.contains(&REGION) {
+            return None;
+        }
         let pieces = head.iter().map(|symbol| match symbol {
             Symbol::Char(letter) => Some(Piece::Literal(letter.to_string().into())),
             Symbol::One => Some(Piece::One),
-            Symbol::Many => Some(Piece::Many),
+            Symbol::Many | &REGION => Some(Piece::Many),
             Symbol::Variable(_) => None,
         });
         let pieces: Vec<_> = pieces.collect::<Option<_>>()?;
         let is_boundary = |it: &Symbol<'_>| !matches!(it, Symbol::Char(c) if !".:".contains(*c));
         let boundaries = (0..).zip(head).filter(|it| is_boundary(it.1));
-        let boundaries = Vec::from_iter(boundaries.map(|(at, it)| (at, *it == Symbol::Many)));
+        let boundaries =
+            Vec::from_iter(boundaries.map(|(at, it)| (at, matches!(*it, Symbol::Many | REGION))));
         if boundaries.len() > MAX_BOUNDARIES {
             return None;
         }
@@ -128,6 +128,12 @@ mod tests {
                 false,
             ),
             ("*", "StringEquals", r#""s3.${aws:username}.com""#, true),
+            (
+                "*",
+                "ArnLike",
+                r#""arn:aws:s3:::logs-${aws:RequestedRegion}""#,
+                true,
+            ),
             ("arn:aws:kms:*east*:1:key/*", "StringLike", r#""*""#, true),
             (
                 "arn:aws:kms:*:1:alias/*east*",

@@ -9,7 +9,6 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::Range,
     sync::Arc,
 };
 
@@ -58,9 +57,9 @@ pub struct GatewayEvidence {
     pub(super) gap: Option<String>,
     /// The end of the setup; absent without an application.
     pub(super) application_from_ms: Option<u64>,
-    /// The application's first successful probe.
+    /// The end of the application's first successful probe.
     #[serde(default)]
-    pub(super) first_probe: Option<Range<u64>>,
+    pub(super) serves_from_ms: Option<u64>,
     /// The run of its check before any fault.
     #[serde(default)]
     pub(super) first_check: Option<CommandRun>,

@@ -84,14 +84,19 @@ impl<'a> HeldOutage<'a> {
         let Some(present) = self.losses.last() else {
             return false;
         };
-        let mut exhausted = self
+        let exhausted = self
             .losses
             .iter()
             .filter(|it| it.to_ms - it.from_ms >= limit_ms);
         let leaves_hope = |loss: &RegionLoss| {
-            self.kind(loss) != self.kind(present) && self.best_like(loss) >= CacheState::Moved(None)
+            self.kind(loss) != self.kind(present) && self.best_like(loss) >= CacheState::Moved
         };
-        exhausted.all(leaves_hope) && self.best_like(present) < CacheState::Outlasted
+        // Only one fault is held to the limit for a program whose jobs have all moved.
+        let enough = match exhausted.clone().next() {
+            Some(_) => CacheState::Moved,
+            None => CacheState::Outlasted,
+        };
+        exhausted.clone().all(leaves_hope) && self.best_like(present) < enough
     }
 
     /// Returns the most that the faults of this one's kind have shown. After a `failover` command,
@@ -122,23 +127,25 @@ impl<'a> HeldOutage<'a> {
 
     fn caches_in(&self, loss: &RegionLoss) -> CacheState {
         let evidence = self.evidence;
-        let traffic = |request: &'a UserRequest| {
+        let probes = self.commands.probes;
+        let is_in_check = |at_ms| {
             let mut checks = self.commands.checks.iter().chain(&evidence.first_check);
-            let mut restarts = self.commands.restarts.iter();
-            let is_own = uses_key(&request.target.operation)
-                && !checks.any(|it| evidence.is_during(it, request.at_ms));
-            is_own.then(|| KeyTraffic {
+            checks.any(|it| evidence.is_during(it, at_ms))
+        };
+        let traffic = |request: &'a UserRequest| {
+            let at_ms = request.at_ms;
+            let probe = probes.get(
+                probes.partition_point(|it| it.to_ms.saturating_add(evidence.max_delay_ms) < at_ms),
+            );
+            (uses_key(&request.target.operation) && !is_in_check(at_ms)).then(|| KeyTraffic {
                 job: KeyJob {
                     operation: request.target.operation.clone(),
                     key: request.key_name().to_owned(),
+                    context: request.context.clone(),
                 },
                 purpose: request.purpose(),
                 is_to_lost_region: loss.lost.contains(&request.target.region),
-                is_at_start: evidence
-                    .first_probe
-                    .as_ref()
-                    .is_none_or(|it| request.at_ms < it.start)
-                    || restarts.any(|it| (it.from_ms..=it.to_ms).contains(&request.at_ms)),
+                is_in_probe: probes.is_empty() || probe.is_some_and(|it| it.from_ms <= at_ms + 1),
                 count: request.count,
             })
         };
@@ -150,11 +157,9 @@ impl<'a> HeldOutage<'a> {
             it.has_failed() && loss.contains(it.at_ms) && loss.lost.contains(&it.target.region)
         });
         let during = failed.chain(evidence.served_in(RequestSource::Application, loss));
-        let probes = self
-            .commands
-            .probes
+        let probes = probes
             .iter()
-            .filter(|it| it.error.is_none() && loss.contains(it.to_ms));
+            .filter(|it| it.error.is_none() && loss.contains(it.to_ms) && !is_in_check(it.to_ms));
         CacheState::of(
             &Vec::from_iter(before.filter_map(traffic)),
             &Vec::from_iter(during.filter_map(traffic)),

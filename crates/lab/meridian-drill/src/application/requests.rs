@@ -42,6 +42,9 @@ pub(super) struct UserRequest {
     /// Absent while it is pending.
     pub(super) took_ms: Option<u64>,
     pub(super) target: RequestTarget,
+    /// The names in its encryption context.
+    #[serde(default)]
+    pub(super) context: Vec<String>,
     pub(super) result: RequestResult,
     pub(super) count: u64,
 }
@@ -80,7 +83,9 @@ pub(super) struct RequestLog {
 impl RequestLog {
     /// Returns `false` if the log is full.
     pub(super) fn add(&mut self, source: RequestSource, request: &RecordedRequest) -> bool {
+        let names = request.context.iter().filter_map(|it| it.split('=').next());
         let new = UserRequest {
+            context: names.map(str::to_owned).collect(),
             source,
             at_ms: request.at_ms,
             took_ms: request.took_ms,
@@ -96,6 +101,7 @@ impl RequestLog {
         let is_full = self.ended.len() >= MAX_ENTRIES;
         let equal = self.ended.iter_mut().rev().take(MERGE_DEPTH).find(|it| {
             it.at_ms.abs_diff(new.at_ms) < MERGE_MS
+                && it.context == new.context
                 && (it.source, &it.target, &it.result) == (source, &new.target, &new.result)
         });
         match equal {

@@ -9,6 +9,8 @@ pub struct KeyJob {
     pub operation: String,
     /// The key's id or alias, without a Region.
     pub key: String,
+    /// The names in its encryption context.
+    pub context: Vec<String>,
 }
 
 /// Equal cryptographic requests of the program, which no check has caused.
@@ -19,8 +21,8 @@ pub struct KeyTraffic<'a> {
     pub purpose: &'a str,
     /// In an outage, those to a lost Region have failed, and the others have succeeded.
     pub is_to_lost_region: bool,
-    /// Whether the program was starting, and had not been probed yet.
-    pub is_at_start: bool,
+    /// Whether a probe was under way. Without a probe, every request stands for one.
+    pub is_in_probe: bool,
     pub count: u64,
 }
 
@@ -31,9 +33,9 @@ pub enum CacheState {
     Unreached,
     /// One has, but the program still works without this job, which it ran before the outage.
     Unrepeated(KeyJob),
-    /// Its work has moved, as far as its requests can show. A cache may still end if the outage
-    /// lasts: this job ran only at the start, or else every job also runs in a survivor anyway.
-    Moved(Option<KeyJob>),
+    /// Every job has moved, but not for a probe. A health check may look just like the cached work,
+    /// so a longer outage may still break the program.
+    Moved,
     Outlasted,
 }
 
@@ -45,34 +47,76 @@ impl CacheState {
         if served.is_empty() {
             return Self::Unreached;
         }
-        let [at_home, routine] = [true, false].map(|is_lost| jobs(before, is_lost));
-        // Probes that need KMS leave nothing to wait for.
-        if at_home.is_empty() || served.iter().map(|it| it.count).sum::<u64>() * 2 >= probes {
-            return Self::Outlasted;
-        }
-        let failed = jobs(during, true);
-        let has_moved = |old: &&KeyTraffic<'_>| {
-            served.iter().any(|new| {
-                // A key may have another name in the survivor.
-                let is_new = new.job.operation == old.job.operation && !routine.contains(&new.job);
-                let is_retry = new.purpose == old.purpose && failed.contains(&old.job);
-                new.job == old.job || !at_home.contains(&new.job) && (is_new || is_retry)
-            })
-        };
-        let own = before.iter().filter(|it| !routine.contains(&it.job));
-        let (moved, mut open): (Vec<_>, Vec<_>) = own.partition(has_moved);
-        // A job that has failed has no cache left, and is judged as an unmet request.
-        open.retain(|it| moved.is_empty() || !failed.contains(&it.job));
-        // A program may decrypt a secret once, but nobody generates a data key only to start.
-        let needed = open.iter().find(|it| {
-            moved.is_empty() || !it.is_at_start || it.job.operation.starts_with("GenerateDataKey")
-        });
-        match (needed, open.first()) {
-            (Some(traffic), _) => Self::Unrepeated(traffic.job.clone()),
-            (None, None) if !moved.is_empty() => Self::Outlasted,
-            (None, traffic) => Self::Moved(traffic.map(|it| it.job.clone())),
+        let routine = jobs(before, false);
+        let in_probes = served.iter().filter(|it| it.is_in_probe);
+        let data_keys = in_probes.clone().filter(|it| it.job.makes_data_key());
+        let is_for_probes =
+            in_probes.map(|it| it.count).sum::<u64>() * 2 >= probes || is_refill(&served, &routine);
+        // A program may decrypt a secret once, but it generates a data key to go on using it, unless
+        // nearly every probe gets its own.
+        let may_keep_data_key = data_keys.map(|it| it.count).sum::<u64>() * 10 <= probes * 9;
+        let mut open = unrepeated(before, during).into_iter();
+        match open.find(|job| !is_for_probes || may_keep_data_key && job.makes_data_key()) {
+            Some(job) => Self::Unrepeated(job.clone()),
+            None if is_for_probes || jobs(before, true).is_empty() => Self::Outlasted,
+            None => Self::Moved,
         }
     }
+}
+
+impl KeyJob {
+    fn makes_data_key(&self) -> bool {
+        matches!(
+            self.operation.as_str(),
+            "GenerateDataKey" | "GenerateDataKeyPair"
+        )
+    }
+}
+
+/// Whether the probes have fetched a key from a survivor. A health check also runs between them.
+fn is_refill(served: &[&KeyTraffic<'_>], routine: &BTreeSet<&KeyJob>) -> bool {
+    let has_new = served.iter().any(|it| !routine.contains(&it.job));
+    let mut telling = served
+        .iter()
+        .filter(|it| !has_new || !routine.contains(&it.job));
+    let has = |name| telling.clone().any(|it| it.job.operation == name);
+    // An Encrypt with its Decrypt is a health check's round trip.
+    let fetches_key =
+        telling.clone().any(|it| it.job.makes_data_key()) || has("Decrypt") && !has("Encrypt");
+    fetches_key && telling.all(|it| it.is_in_probe)
+}
+
+/// Returns the jobs that ran only in a lost Region, and that no survivor has taken over.
+fn unrepeated<'a>(before: &'a [KeyTraffic<'_>], during: &[KeyTraffic<'_>]) -> Vec<&'a KeyJob> {
+    let [at_home, routine] = [true, false].map(|is_lost| jobs(before, is_lost));
+    let [failed, served] = [true, false].map(|is_lost| jobs(during, is_lost));
+    let mut open = purposes(
+        before
+            .iter()
+            .filter(|it| !routine.contains(&it.job) && !served.contains(&it.job)),
+    );
+    // A key may have another name in the survivor. Each stands for one job, first a failed one.
+    let mut others = purposes(
+        during
+            .iter()
+            .filter(|it| !it.is_to_lost_region && !at_home.contains(&it.job)),
+    );
+    open.sort_by_key(|(job, _)| !failed.contains(job));
+    open.retain(|(old, purpose)| {
+        let successor = others.iter().position(|(new, other)| {
+            (&new.operation, &new.context) == (&old.operation, &old.context)
+                && !routine.contains(new)
+                || other == purpose && failed.contains(old)
+        });
+        successor.map(|index| others.remove(index)).is_none()
+    });
+    open.into_iter().map(|(job, _)| job).collect()
+}
+
+fn purposes<'a, 't: 'a>(
+    traffic: impl Iterator<Item = &'a KeyTraffic<'t>>,
+) -> Vec<(&'a KeyJob, &'a str)> {
+    Vec::from_iter(BTreeSet::from_iter(traffic.map(|it| (&it.job, it.purpose))))
 }
 
 fn jobs<'a>(traffic: &'a [KeyTraffic<'_>], is_lost: bool) -> BTreeSet<&'a KeyJob> {
@@ -86,42 +130,67 @@ mod tests {
 
     const PROBES: u64 = 70;
 
-    /// Reads words such as `Decrypt:a@home`. A `^` marks a request at the start.
+    /// Reads words such as `Decrypt:KEY:CONTEXT@home`. A `!` marks a request during a probe.
     fn traffic(words: &str) -> Vec<KeyTraffic<'_>> {
-        let one = |word| {
-            let (operation, rest) = str::trim_start_matches(word, '^').split_once(':').unwrap();
-            let (key, region) = rest.split_once('@').unwrap();
+        let one = |word: &str| {
+            let (name, region) = word.trim_start_matches('!').split_once('@').unwrap();
             KeyTraffic {
-                job: job(operation, key),
-                purpose: if operation == "Decrypt" { "D" } else { "E" },
+                job: job(name),
+                purpose: if name.starts_with("Decrypt") {
+                    "D"
+                } else {
+                    "E"
+                },
                 is_to_lost_region: region == "home",
-                is_at_start: word.starts_with('^'),
+                is_in_probe: word.starts_with('!'),
                 count: 1,
             }
         };
         words.split_whitespace().map(one).collect()
     }
 
-    fn job(operation: &str, key: &str) -> KeyJob {
-        let [operation, key] = [operation, key].map(str::to_owned);
-        KeyJob { operation, key }
+    fn job(name: &str) -> KeyJob {
+        let mut parts = name.split(':').map(str::to_owned);
+        KeyJob {
+            operation: parts.next().unwrap(),
+            key: parts.next().unwrap(),
+            context: parts.collect(),
+        }
+    }
+
+    fn state(before: &str, during: &str, probes: u64) -> CacheState {
+        CacheState::of(&traffic(before), &traffic(during), probes)
     }
 
     #[test]
     fn no_health_check_ends_the_wait_for_a_cached_key() {
-        for cached in ["GenerateDataKey:a", "^GenerateDataKey:a", "Decrypt:a"] {
-            for check in ["Encrypt:a", "Encrypt:b", "GenerateDataKey:b", "Decrypt:b"] {
-                // It asks both Regions, only the survivor, or fails over.
-                for regions in [&["home", "spare"][..], &["spare"], &["home"]] {
-                    let checks = regions.iter().map(|it| format!("{check}@{it} "));
+        for cached in ["GenerateDataKey:a:tenant", "Decrypt:a:tenant"] {
+            for check in [
+                "Encrypt:a",
+                "GenerateDataKey:a",
+                "GenerateDataKey:b:tenant",
+                "Decrypt:a",
+            ] {
+                // It asks both Regions, only the survivor, or fails over, perhaps to another key.
+                let renamed = check.replacen(':', ":eu-", 1);
+                for (usual, there) in [
+                    ("home spare", check),
+                    ("spare", check),
+                    ("home", check),
+                    ("home", &renamed),
+                ] {
+                    let checks = usual.split(' ').map(|it| format!("{check}@{it} "));
                     let before = format!("{}{cached}@home", String::from_iter(checks));
-                    let state = |during: String| {
-                        CacheState::of(&traffic(&before), &traffic(&during), PROBES)
-                    };
-                    let checks = format!("{check}@home {check}@spare");
-                    let expected = traffic(&format!("{cached}@home")).remove(0).job;
-                    assert_eq!(state(checks.clone()), Unrepeated(expected), "{before}");
-                    assert_eq!(state(format!("{checks} {cached}@spare")), Outlasted);
+                    let checks = format!("{check}@home {there}@spare !{there}@spare");
+                    assert!(
+                        matches!(state(&before, &checks, PROBES), Unrepeated(_)),
+                        "{before}"
+                    );
+                    // A refresh may fail long before the cached key expires.
+                    let early = format!("{checks} {cached}@home");
+                    assert!(state(&before, &early, PROBES) < Outlasted, "{before}");
+                    let refilled = format!("{checks} !{cached}@spare");
+                    assert!(state(&before, &refilled, PROBES) >= Moved, "{before}");
                 }
             }
         }
@@ -129,37 +198,45 @@ mod tests {
 
     #[test]
     fn other_designs_are_held_only_while_a_cache_is_possible() {
+        let cached = "GenerateDataKey:a@home Decrypt:secret@home";
         for (before, during, probes, expected) in [
             ("Decrypt:a@home", "Decrypt:a@home", 0, Unreached),
-            (
-                "^Decrypt:a@home Encrypt:a@home",
-                "Encrypt:a@spare",
-                2,
-                Outlasted,
-            ),
+            ("Decrypt:a@home Sign:a@home", "!Sign:a@spare", 2, Outlasted),
             ("Decrypt:a@spare", "Decrypt:a@spare", PROBES, Outlasted),
-            ("Decrypt:a@home", "Decrypt:b@spare", PROBES, Outlasted),
+            ("Decrypt:a@home", "!Decrypt:b@spare", PROBES, Outlasted),
+            ("Decrypt:a@home", "Decrypt:a@spare", PROBES, Moved),
             (
                 "Decrypt:a@home Decrypt:a@spare",
-                "Decrypt:a@spare",
-                PROBES,
-                Moved(None),
-            ),
-            (
-                "^Decrypt:s@home GenerateDataKey:a@home",
-                "GenerateDataKey:a@spare",
-                PROBES,
-                Moved(Some(job("Decrypt", "s"))),
-            ),
-            (
-                "GenerateDataKey:b@spare Encrypt:a@home",
-                "GenerateDataKey:b@spare Encrypt:a@home",
+                "!Decrypt:a@spare",
                 PROBES,
                 Outlasted,
             ),
+            (cached, "!GenerateDataKey:a@spare", PROBES, Outlasted),
+            (cached, "!GenerateDataKey:a:order@spare", 1, Outlasted),
+            (
+                cached,
+                "!Sign:b@spare",
+                2,
+                Unrepeated(job("GenerateDataKey:a")),
+            ),
+            (
+                "Decrypt:a@home",
+                "!Encrypt:b@spare !Decrypt:b:ping@spare",
+                PROBES,
+                Unrepeated(job("Decrypt:a")),
+            ),
+            (
+                "GenerateDataKey:b@spare Encrypt:a@home",
+                "GenerateDataKey:b@spare Encrypt:a@home",
+                PROBES,
+                Moved,
+            ),
         ] {
-            let state = CacheState::of(&traffic(before), &traffic(during), probes);
-            assert_eq!(state, expected, "{before} / {during}");
+            assert_eq!(
+                state(before, during, probes),
+                expected,
+                "{before} / {during}"
+            );
         }
     }
 }

@@ -81,6 +81,7 @@ struct Simulation {
     checks: Vec<CommandRun>,
     returned: Option<RegionReturn>,
     accepted: Vec<String>,
+    is_started: bool,
     faults: Vec<FaultWindow>,
     home: Home,
     now_ms: u64,
@@ -146,6 +147,7 @@ impl Simulation {
             checks: Vec::new(),
             returned: None,
             accepted: Vec::new(),
+            is_started: true,
             faults: Vec::new(),
             home: Home::Up,
             now_ms: 1,
@@ -358,7 +360,7 @@ impl Simulation {
             plan: &ApplicationPlan {
                 probe: given(self.service.probed != Probed::Nothing),
                 check: given(self.service.check != UserCheck::Absent),
-                command: given(true),
+                command: given(self.is_started),
                 waive: waive.into(),
                 accept_unreadable: self.accepted.clone(),
                 ..ApplicationPlan::default()
@@ -623,7 +625,7 @@ fn a_health_check_in_a_survivor_does_not_outlast_a_cached_key() {
 #[test]
 fn a_session_from_before_the_drill_shows_no_permissions() {
     let mut run = Simulation::run(correct());
-    run.evidence.is_shared = true;
+    (run.evidence.is_shared, run.is_started) = (true, false);
     assert_eq!(state(&run.judge(true, &[]), Claim::Permissions), NotChecked);
     run.evidence.add(RecordedRequest {
         at_ms: 1_500,
@@ -720,6 +722,9 @@ fn what_the_returned_region_cannot_read_refutes_the_return_unless_the_service_re
         from_ms: run.now_ms + 1,
         ..run.restarts[0].clone()
     });
+    assert_eq!(state(&run.judge(true, &[]), Claim::Return), NotChecked);
+    run.now_ms += 2;
+    run.call(SPARE, "Decrypt");
     let back = run.judge(true, &[]).claims[5].clone();
     let others = run.evidence.data.outage_writes(&run.evidence.losses);
     let readable = others.values().map(|it| it.items.len()).sum::<usize>() - 1;
@@ -825,7 +830,7 @@ fn a_reader_has_no_writes_and_an_unwrapped_key_shows_them() {
     let writes = &run.judge(true, &[]).claims[1];
     assert!(writes.state == Shown && writes.evidence.contains("assumes"));
     // It may create its key at first, but a later write must reach a survivor too.
-    run.evidence.first_probe = Some(1_000..1_200);
+    run.evidence.serves_from_ms = Some(1_200);
     for (at_ms, expected) in [(1_100, Shown), (2_000, NotChecked)] {
         let sent = request("Encrypt", HOME, RequestResult::Succeeded);
         run.evidence.add(RecordedRequest { at_ms, ..sent });

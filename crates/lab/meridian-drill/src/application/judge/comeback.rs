@@ -31,6 +31,8 @@ struct LeftBehind {
     finding: CauseFound,
     /// Whether it uses that service in the returned Region again.
     is_home_again: bool,
+    /// Whether it has used the service at all since the return.
+    is_active: bool,
     /// Whether it has read some of that since the return.
     is_read: bool,
     /// Whether it used the key or resource before the outage too, and so may know where to read.
@@ -101,7 +103,14 @@ impl Judgement {
             .chain(comeback.resources())
         {
             match left {
-                _ if !left.is_home_again && was_restarted => {}
+                _ if !left.is_home_again && left.is_active && was_restarted => {}
+                _ if !left.is_home_again && was_restarted => {
+                    self.object(
+                        Claim::Return,
+                        Inconclusive,
+                        &NeedsReadingCheck(left.seen.into()),
+                    );
+                }
                 // Its next start may take it there.
                 _ if !left.is_home_again => {
                     self.object(
@@ -171,6 +180,9 @@ impl Comeback<'_> {
                 finding: CauseFound::of_key(&cause),
                 seen: OutageWritesUnreadable(self.lost.clone(), cause.obstacle),
                 is_home_again: self.uses_keys_at_home(),
+                is_active: self
+                    .requests()
+                    .any(|it| it.at_ms >= self.since_ms && uses_key(&it.target.operation)),
                 is_read: !read.is_disjoint(&writes.items),
                 is_usual: same.any(|it| it.seen_ms.is_some_and(|ms| ms < self.first_loss_ms)),
             })
@@ -194,6 +206,7 @@ impl Comeback<'_> {
                 is_home_again: later.clone().any(|it| {
                     it.target.service == write.service && self.lost.contains(&it.target.region)
                 }),
+                is_active: later.clone().any(|it| it.target.service == write.service),
                 is_read: later
                     .clone()
                     .any(|it| it.target.has_same_resource(write) && returns_data(&it.target)),

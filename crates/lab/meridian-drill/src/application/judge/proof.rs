@@ -195,7 +195,6 @@ impl<'a> Proof<'a> {
             }
             Ok(period.recovery.took_ms)
         })?;
-        let mut only_at_start = None;
         if let Some(held) = self.run.held_outage() {
             let held_ms = held.longest_ms();
             let cached = |unrepeated| {
@@ -207,15 +206,13 @@ impl<'a> Proof<'a> {
             match held.caches() {
                 CacheState::Unreached => return cached(None),
                 CacheState::Unrepeated(job) => return cached(Some(job)),
-                CacheState::Moved(job) => only_at_start = job,
-                CacheState::Outlasted => {}
+                CacheState::Moved | CacheState::Outlasted => {}
             }
         }
         shown(Served {
             has_probe,
             faults: times.len(),
             took_ms: times.into_iter().max().unwrap_or(0),
-            only_at_start,
         })
     }
 
@@ -235,10 +232,7 @@ impl<'a> Proof<'a> {
         // A program may create its key at first. If it needs KMS to write later too, however
         // seldom, an unwrapped key shows nothing about those writes.
         let mut own = evidence.requests.of(RequestSource::Application);
-        let serves_ms = evidence
-            .first_probe
-            .as_ref()
-            .map_or(u64::MAX, |it| it.end + evidence.max_delay_ms);
+        let serves_ms = evidence.serves_from_ms.unwrap_or(u64::MAX);
         let keeps_key = keeps_key && !own.any(|it| is_write(it) && it.at_ms > serves_ms);
         let counts = self.in_each_kind(|period| {
             // A write may need more than the request that succeeded.
@@ -509,21 +503,15 @@ impl<'a> Proof<'a> {
             .as_ref()
             .map(|it| (it.renewal(self.run.rto_ms()), it.longest_ms()));
         let has_session = arns.iter().any(|it| it.contains(":assumed-role/"));
-        let sources = [
-            RequestSource::Setup,
-            RequestSource::Application,
-            RequestSource::Check,
-        ];
-        let mut requests = sources.into_iter().flat_map(|it| evidence.requests.of(it));
+        let is_older = evidence.is_shared && self.run.plan.command.is_none();
+        let mut requests = evidence.requests.of(RequestSource::Application);
         let is_renewed = match renewal {
             Some((Renewal::Open | Renewal::Failed(_), held_ms)) => {
                 return Err(SessionNotRenewed { held_ms });
             }
             Some((Renewal::Renewed, _)) => Some(true),
             Some(_)
-                if has_session
-                    && evidence.is_shared
-                    && !requests.any(|it| it.target.begins_session()) =>
+                if has_session && is_older && !requests.any(|it| it.target.begins_session()) =>
             {
                 return Err(SessionFromElsewhere);
             }

@@ -180,7 +180,6 @@ pub(crate) enum Statement {
         has_probe: bool,
         faults: usize,
         took_ms: u64,
-        only_at_start: Option<KeyJob>,
     },
 
     // `writes`.

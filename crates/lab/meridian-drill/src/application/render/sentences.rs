@@ -28,7 +28,10 @@ pub(super) fn sentence(statement: &Statement) -> String {
         MayNotMatter(it) => followed(it, "; check that nothing depends on that"),
         NeedsVerifyingCheck(it) => followed(it, "; add a --check that verifies one"),
         NeedsReadingCheck(it) => followed(it, "; let your --check read such a record"),
-        NeedsRestartAtHome(it) => followed(it, "; add --restart, so that it goes back there"),
+        NeedsRestartAtHome(it) => followed(
+            it,
+            "; let the drill restart it, with --restart and without --waive starts",
+        ),
         InFault(it, fault) => followed(it, &format!(" (in the fault \"{fault}\")")),
         AfterReturn(it, lost) => format!("After {} had returned, {}", names(lost), clause(it)),
 
@@ -206,20 +209,14 @@ pub(super) fn sentence(statement: &Statement) -> String {
             has_probe,
             faults,
             took_ms,
-            only_at_start,
         } => format!(
-            "Its {} succeeded {} {}{}",
+            "Its {} succeeded {} {}",
             if *has_probe { "probes" } else { "KMS requests" },
             match took_ms {
                 0 => "throughout".to_owned(),
                 ms => format!("again within {} in", time(*ms)),
             },
             counted(faults, "steady fault"),
-            String::from_iter(
-                only_at_start
-                    .iter()
-                    .map(|it| format!("; it needed {} only to start", job(it)))
-            )
         ),
 
         NeverWrote => "It never encrypted or signed; if it can, use a --probe that writes".into(),
@@ -291,8 +288,13 @@ pub(super) fn sentence(statement: &Statement) -> String {
                 "give it and its check their own role or user, as with a profile's role_arn"
             )
         ),
-        UnnamedCallers => "The drill could not name each of its callers".into(),
-        NoKeyInSurvivor => "It used no key in a surviving Region".into(),
+        UnnamedCallers => {
+            "The drill could not name each of its callers; give it one role, or --waive permissions"
+                .into()
+        }
+        NoKeyInSurvivor => {
+            "It used no key in a surviving Region; use a --probe that needs one".into()
+        }
         GlobalSts => "With `sts_regional_endpoints = legacy` it would get its credentials from \
                       us-east-1, which a local endpoint hides; remove that setting"
             .into(),
@@ -328,7 +330,8 @@ pub(super) fn sentence(statement: &Statement) -> String {
         }
         NotServing => "it did not serve".into(),
         OutageWritesUnchecked(lost) => format!(
-            "Some of what it wrote during the outage could not be checked in {}",
+            "Some of what it wrote during the outage could not be checked in {}; let your --check \
+             read some of that, or --waive return",
             names(lost)
         ),
         OutageWritesUnreadable(lost, obstacle) => format!(
@@ -448,7 +451,7 @@ fn describe(target: &RequestTarget) -> String {
     }
 }
 
-fn job(KeyJob { operation, key }: &KeyJob) -> String {
+fn job(KeyJob { operation, key, .. }: &KeyJob) -> String {
     format!("{operation} with {key}")
 }
 
