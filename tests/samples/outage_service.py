@@ -248,11 +248,11 @@ class Service:
     def start(self) -> None:
         if self.design.region_choice == "at-start":
             self.regions = [self.with_failover(lambda it: self.client("kms", it).describe_key(KeyId=ALIAS) and it)]
+            # With a warm cache, the check needs no KMS either.
+            self.records.read(self.regions[0], "old")
         if self.design.setting != "none":
             self.with_failover(self.read_setting)
         if self.design.health_check != "none":
-            # With a warm cache, the check needs no KMS either.
-            self.with_failover(lambda it: self.records.read(it, "old"))
             clients = [self.client("kms", region) for region in REGIONS]
             threading.Thread(target=self.check_health, args=[clients], daemon=True).start()
 

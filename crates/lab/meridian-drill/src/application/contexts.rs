@@ -27,6 +27,9 @@ struct PairResults {
     served_in: BTreeSet<u64>,
     first_failure_ms: Option<u64>,
     last_failure_ms: u64,
+    /// Whether a survivor has served it only once, and after every failure.
+    #[serde(default)]
+    is_served_last: bool,
 }
 
 impl ContextLog {
@@ -50,6 +53,7 @@ impl ContextLog {
                 continue;
             }
             let results = pairs.entry(pair.clone()).or_default();
+            results.is_served_last = !is_lost && results.served_in.is_empty();
             if is_lost {
                 results.failed_in.insert(loss.from_ms);
                 results.first_failure_ms.get_or_insert(request.at_ms);
@@ -82,7 +86,9 @@ impl ContextLog {
 
 impl PairResults {
     fn is_stuck_in(&self, losses: &BTreeSet<u64>) -> bool {
-        let is_of_job = self.failed_in.union(&self.served_in).count() > 1
+        // One record's failover may end only in the next loss.
+        let is_one_record = self.is_served_last && self.failed_in.len() == 1;
+        let is_of_job = self.failed_in.union(&self.served_in).count() > 1 && !is_one_record
             || self
                 .first_failure_ms
                 .is_some_and(|ms| ms + MIN_JOB_MS <= self.last_failure_ms);

@@ -52,8 +52,8 @@ impl CacheState {
         let data_keys = in_probes.clone().filter(|it| it.job.makes_data_key());
         let is_for_probes =
             in_probes.map(|it| it.count).sum::<u64>() * 2 >= probes || is_refill(&served, &routine);
-        // A program may decrypt a secret once, but it generates a data key to go on using it, unless
-        // nearly every probe gets its own.
+        // A program may decrypt a secret once, but it generates a data key to go on using it,
+        // unless nearly every probe gets its own.
         let may_keep_data_key = data_keys.map(|it| it.count).sum::<u64>() * 10 <= probes * 9;
         let mut open = unrepeated(before, during).into_iter();
         match open.find(|job| !is_for_probes || may_keep_data_key && job.makes_data_key()) {

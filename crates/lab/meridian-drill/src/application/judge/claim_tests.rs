@@ -1095,6 +1095,14 @@ fn a_job_with_other_names_or_without_a_timeout_leaves_the_writes_unchecked() {
     for (requests, expected) in [
         (&[(0, 0, HOME, "id=1"), (0, 1, SPARE, "id=2")][..], Shown),
         (
+            &[
+                (0, 0, SPARE, "id=0"),
+                (0, 0, HOME, "id=1"),
+                (1, 0, SPARE, "id=1"),
+            ],
+            Shown,
+        ),
+        (
             &[(0, 0, HOME, "id=1"), (0, 3_000, HOME, "id=2")],
             NotChecked,
         ),

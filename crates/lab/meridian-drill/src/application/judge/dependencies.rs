@@ -158,7 +158,7 @@ impl Judgement {
         }
     }
 
-    /// Holds the requests against the claims that need them, and returns a statement about them all.
+    /// Holds the requests against the claims that need them, and returns a statement about all.
     fn object_to_unmet(
         &mut self,
         requests: &[UnmetRequest],

@@ -80,7 +80,8 @@ impl Judgement {
         evidence: &GatewayEvidence,
         report: &DataReport,
     ) {
-        let (of, lost) = (report.ciphertexts, &report.lost);
+        let of = report.ciphertexts;
+        let lost = &report.lost;
         let unaccepted = report
             .obstacles
             .iter()

@@ -441,8 +441,13 @@ fn owned(request: &UnmetRequest) -> String {
 
 /// Returns a phrase such as "Encrypt with alias/orders in us-east-1".
 fn describe(target: &RequestTarget) -> String {
-    let (service, operation, region) = (&target.service, &target.operation, &target.region);
-    match &target.key {
+    let RequestTarget {
+        service,
+        operation,
+        region,
+        key,
+    } = target;
+    match key {
         Some(name) if target.is_emulated() => {
             format!("{service}:{operation} of {name} in {region}")
         }
