@@ -38,7 +38,6 @@ CHOICES: dict[str, list[Any]] = {
     "session": ["none", "renewed"],
     "library": ["none"],
 }
-HEALTH_CHECKS = ["each-region", "until-success"]
 AT_START: dict[str, list[Any]] = {
     "region_choice": ["at-start"],
     "cache_s": [14],
@@ -59,7 +58,7 @@ CORRECT: dict[str, dict[str, list[Any]]] = {
     "table": {"store": ["table"], "setting": ["parameter"]},
     "cache": {"cache_s": [14]},
     "session": {"session": ["renewed"]},
-    "health-check": {"cache_s": [14], "health_check": HEALTH_CHECKS},
+    "health-check": {"cache_s": [14], "health_check": ["until-success"]},
     **LIBRARIES,
 }
 WEAK: dict[str, dict[str, list[Any]]] = {
@@ -69,7 +68,7 @@ WEAK: dict[str, dict[str, list[Any]]] = {
     "home-parameter": {"setting": ["parameter"], "at_home": ["setting"]},
     "home-secret": {"setting": ["secret"], "at_home": ["setting"]},
     "region-at-start": AT_START,
-    "hidden-by-health-check": AT_START | {"cache_s": [40], "health_check": HEALTH_CHECKS},
+    "hidden-by-health-check": AT_START | {"cache_s": [40], "health_check": ["each-region", "until-success"]},
     "renewal-at-home": {"session": ["renewed-at-home"]},
     "stale-alias": {"keys": ["stale-alias"]},
     "legacy": {"keys": ["legacy"]},

@@ -180,13 +180,18 @@ impl Application {
             launcher: Arc::new(launcher),
         };
         let mut probe = application.new_probe(ground).await?;
-        if let Err(why) = application.launch(&mut probe, limit).await {
-            let hint = match application.exit_status().await {
-                Some(_) => "; for a command that ends, use --probe-command",
-                None => "",
-            };
-            return Err(SetupError::Application(format!("before any fault, {why}{hint}")).into());
-        }
+        let first_probe_ms = match application.launch(&mut probe, limit).await {
+            Ok(started) => observer.at_ms(started),
+            Err(why) => {
+                let hint = match application.exit_status().await {
+                    Some(_) => "; for a command that ends, use --probe-command",
+                    None => "",
+                };
+                return Err(
+                    SetupError::Application(format!("before any fault, {why}{hint}")).into(),
+                );
+            }
+        };
         let serves_ms = observer.event("the application serves");
         let is_timed = plan.command.is_some() && plan.restart.is_none();
         application.start_ms = is_timed.then_some(serves_ms - from_ms);
@@ -200,7 +205,7 @@ impl Application {
         if let Some(mut evidence) = application.evidence.as_ref().map(SharedEvidence::lock) {
             // The first probe's requests may be recorded a little late.
             let from_ms = serves_ms + evidence.max_delay_ms;
-            evidence.serves_from_ms = Some(from_ms);
+            evidence.first_probe = Some(first_probe_ms..from_ms);
             evidence.first_check = plan.check.is_some().then(|| CommandRun {
                 from_ms,
                 to_ms: serves_ms + application.check_ms,

@@ -2,7 +2,7 @@
 
 use meridian_local::error::io_error;
 use meridian_runner::{Environment, profiles};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -287,8 +287,12 @@ impl Application {
         })
     }
 
-    /// Starts the command, if there is one, and waits until a probe succeeds.
-    pub(super) async fn launch(&mut self, probe: &mut Probe, limit: Time) -> Result<(), String> {
+    /// Starts the command, if there is one, and returns when the first successful probe began.
+    pub(super) async fn launch(
+        &mut self,
+        probe: &mut Probe,
+        limit: Time,
+    ) -> Result<Instant, String> {
         let command = self.plan.command.as_ref();
         *self.process.get_mut() = command
             .map(|it| self.launcher.spawn(it, &self.environment))
@@ -336,7 +340,7 @@ impl Application {
 }
 
 /// Probes for `left_ms`, which is what remains of `limit`.
-async fn await_success(probe: &mut Probe, left_ms: u64, limit: Time) -> Result<(), String> {
+async fn await_success(probe: &mut Probe, left_ms: u64, limit: Time) -> Result<Instant, String> {
     let mut last = if probe.is_active() {
         "no response"
     } else {
@@ -344,8 +348,11 @@ async fn await_success(probe: &mut Probe, left_ms: u64, limit: Time) -> Result<(
     }
     .to_owned();
     let probing = async {
-        while let Err(error) = probe.check().await.1 {
-            last = error;
+        loop {
+            match probe.check().await {
+                (started, Ok(())) => return started,
+                (_, Err(error)) => last = error,
+            }
             sleep(PROBE_INTERVAL).await;
         }
     };

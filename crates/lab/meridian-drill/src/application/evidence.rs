@@ -9,6 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
 };
 
@@ -57,9 +58,12 @@ pub struct GatewayEvidence {
     pub(super) gap: Option<String>,
     /// The end of the setup; absent without an application.
     pub(super) application_from_ms: Option<u64>,
-    /// The end of the application's first successful probe.
+    /// The application's first successful probe.
     #[serde(default)]
-    pub(super) serves_from_ms: Option<u64>,
+    pub(super) first_probe: Option<Range<u64>>,
+    /// When each of its access keys, and so each session, was first used with success.
+    #[serde(skip)]
+    pub(super) first_uses_ms: BTreeMap<String, u64>,
     /// The run of its check before any fault.
     #[serde(default)]
     pub(super) first_check: Option<CommandRun>,
@@ -187,6 +191,16 @@ impl GatewayEvidence {
             && self.data.services.contains(&request.target.service)
         {
             self.identities.add(caller);
+        }
+        if has_succeeded && source == RequestSource::Application {
+            let callers = request.uses.iter().map(|it| &it.caller);
+            for caller in callers
+                .chain(&request.service_caller)
+                .filter(|it| !it.is_service())
+            {
+                let first_use = self.first_uses_ms.entry(caller.access_key_id.clone());
+                first_use.or_insert(request.at_ms);
+            }
         }
         let own_ms = is_own.then_some(request.at_ms);
         let setup_ms = (source == RequestSource::Setup).then_some(0);

@@ -146,6 +146,15 @@ impl<'a> HeldOutage<'a> {
                 purpose: request.purpose(),
                 is_to_lost_region: loss.lost.contains(&request.target.region),
                 is_in_probe: probes.is_empty() || probe.is_some_and(|it| it.from_ms <= at_ms + 1),
+                is_at_start: evidence
+                    .first_probe
+                    .as_ref()
+                    .is_none_or(|it| at_ms + 1 < it.start)
+                    || self
+                        .commands
+                        .restarts
+                        .iter()
+                        .any(|it| (it.from_ms..=it.to_ms).contains(&at_ms)),
                 count: request.count,
             })
         };
@@ -176,8 +185,17 @@ impl<'a> HeldOutage<'a> {
         if !self.evidence.has_short_session {
             return Renewal::NoSession;
         }
-        if self.served().any(|it| it.target.begins_session()) {
-            return Renewal::Renewed;
+        let renewals = self.served().filter(|it| it.target.begins_session());
+        if let Some(renewed_ms) = renewals.map(|it| it.at_ms).min() {
+            // A health check may get a session that nothing uses.
+            let mut first_uses = self.evidence.first_uses_ms.values();
+            let is_used =
+                first_uses.any(|ms| *ms >= renewed_ms && loss_at(&self.losses, *ms).is_some());
+            return if is_used {
+                Renewal::Renewed
+            } else {
+                Renewal::Open
+            };
         }
         // A client may try early, and fail over only when its session is about to end.
         let patience_ms = rto_ms.unwrap_or(0).max(SHORT_SESSION_MS);

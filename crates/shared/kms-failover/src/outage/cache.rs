@@ -23,6 +23,8 @@ pub struct KeyTraffic<'a> {
     pub is_to_lost_region: bool,
     /// Whether a probe was under way. Without a probe, every request stands for one.
     pub is_in_probe: bool,
+    /// Whether the program was starting, and no probe had succeeded or was about to.
+    pub is_at_start: bool,
     pub count: u64,
 }
 
@@ -33,8 +35,8 @@ pub enum CacheState {
     Unreached,
     /// One has, but the program still works without this job, which it ran before the outage.
     Unrepeated(KeyJob),
-    /// Every job has moved, but not for a probe. A health check may look just like the cached work,
-    /// so a longer outage may still break the program.
+    /// Nothing that the probes need is known to be missing, but a longer outage may show more. A job
+    /// has run only at the start, or every job has moved, but perhaps for a health check.
     Moved,
     Outlasted,
 }
@@ -49,16 +51,20 @@ impl CacheState {
         }
         let routine = jobs(before, false);
         let in_probes = served.iter().filter(|it| it.is_in_probe);
-        let data_keys = in_probes.clone().filter(|it| it.job.makes_data_key());
         let is_for_probes =
             in_probes.map(|it| it.count).sum::<u64>() * 2 >= probes || is_refill(&served, &routine);
-        // A program may decrypt a secret once, but it generates a data key to go on using it,
-        // unless nearly every probe gets its own.
-        let may_keep_data_key = data_keys.map(|it| it.count).sum::<u64>() * 10 <= probes * 9;
-        let mut open = unrepeated(before, during).into_iter();
-        match open.find(|job| !is_for_probes || may_keep_data_key && job.makes_data_key()) {
-            Some(job) => Self::Unrepeated(job.clone()),
-            None if is_for_probes || jobs(before, true).is_empty() => Self::Outlasted,
+        // A program may decrypt a secret once, but it keeps a data key or a token only for a time.
+        let is_one_time = |job: &KeyJob| {
+            let mut same = before.iter().filter(|it| it.job == *job);
+            let makes_token = matches!(job.operation.as_str(), "Sign" | "GenerateMac");
+            is_for_probes && !job.makes_data_key() && !makes_token && same.all(|it| it.is_at_start)
+        };
+        let open = unrepeated(before, during);
+        match open.iter().find(|job| !is_one_time(job)) {
+            Some(&job) => Self::Unrepeated(job.clone()),
+            None if open.is_empty() && (is_for_probes || jobs(before, true).is_empty()) => {
+                Self::Outlasted
+            }
             None => Self::Moved,
         }
     }
@@ -130,10 +136,11 @@ mod tests {
 
     const PROBES: u64 = 70;
 
-    /// Reads words such as `Decrypt:KEY:CONTEXT@home`. A `!` marks a request during a probe.
+    /// Reads words such as `Decrypt:KEY:CONTEXT@home`. A `!` marks a request during a probe, and
+    /// a `^` one at the start.
     fn traffic(words: &str) -> Vec<KeyTraffic<'_>> {
         let one = |word: &str| {
-            let (name, region) = word.trim_start_matches('!').split_once('@').unwrap();
+            let (name, region) = word.trim_start_matches(['!', '^']).split_once('@').unwrap();
             KeyTraffic {
                 job: job(name),
                 purpose: if name.starts_with("Decrypt") {
@@ -143,6 +150,7 @@ mod tests {
                 },
                 is_to_lost_region: region == "home",
                 is_in_probe: word.starts_with('!'),
+                is_at_start: word.starts_with('^'),
                 count: 1,
             }
         };
@@ -198,10 +206,16 @@ mod tests {
 
     #[test]
     fn other_designs_are_held_only_while_a_cache_is_possible() {
-        let cached = "GenerateDataKey:a@home Decrypt:secret@home";
+        let cached = "GenerateDataKey:a@home ^Decrypt:secret@home";
+        let beside_writes = |name| format!("{name}@home Encrypt:a@home");
+        for name in ["Decrypt:b", "^Sign:b", "^GenerateDataKey:b"] {
+            let found = state(&beside_writes(name), "!Encrypt:a@spare", 1);
+            assert_eq!(found, Unrepeated(job(name.trim_start_matches('^'))));
+        }
         for (before, during, probes, expected) in [
             ("Decrypt:a@home", "Decrypt:a@home", 0, Unreached),
-            ("Decrypt:a@home Sign:a@home", "!Sign:a@spare", 2, Outlasted),
+            ("Sign:a@home", "!Sign:a@spare", 2, Outlasted),
+            ("^Decrypt:a@home Sign:a@home", "!Sign:a@spare", 2, Moved),
             ("Decrypt:a@spare", "Decrypt:a@spare", PROBES, Outlasted),
             ("Decrypt:a@home", "!Decrypt:b@spare", PROBES, Outlasted),
             ("Decrypt:a@home", "Decrypt:a@spare", PROBES, Moved),
@@ -211,16 +225,15 @@ mod tests {
                 PROBES,
                 Outlasted,
             ),
-            (cached, "!GenerateDataKey:a@spare", PROBES, Outlasted),
-            (cached, "!GenerateDataKey:a:order@spare", 1, Outlasted),
+            (cached, "!GenerateDataKey:a@spare", PROBES, Moved),
             (
                 cached,
-                "!Sign:b@spare",
-                2,
-                Unrepeated(job("GenerateDataKey:a")),
+                "GenerateDataKey:a@spare",
+                PROBES,
+                Unrepeated(job("Decrypt:secret")),
             ),
             (
-                "Decrypt:a@home",
+                "^Decrypt:a@home",
                 "!Encrypt:b@spare !Decrypt:b:ping@spare",
                 PROBES,
                 Unrepeated(job("Decrypt:a")),

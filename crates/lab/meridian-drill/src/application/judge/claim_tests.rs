@@ -668,6 +668,19 @@ fn a_session_must_be_renewed_in_a_survivor_before_the_drill_restarts_the_service
                 ..request("sts:AssumeRole", region, result)
             });
         }
+        // A session that it does not use may be a health check's.
+        assert_ne!(state(&run.judge(true, &[]), Claim::Permissions), Shown);
+        let mut used = key_use(SPARE, "Encrypt", run.requests);
+        used.caller.access_key_id = "renewed".into();
+        let caller = used.caller.clone();
+        run.evidence.add(RecordedRequest {
+            at_ms: restart_ms - 500,
+            uses: vec![used],
+            ..request("Encrypt", SPARE, RequestResult::Succeeded)
+        });
+        run.evidence
+            .identities
+            .name(&caller, Some("arn:aws:sts::0:assumed-role/app/1"));
         let judgement = run.judge(true, &[]);
         assert_eq!(
             state(&judgement, Claim::Permissions),
@@ -728,7 +741,12 @@ fn what_the_returned_region_cannot_read_refutes_the_return_unless_the_service_re
     let back = run.judge(true, &[]).claims[5].clone();
     let others = run.evidence.data.outage_writes(&run.evidence.losses);
     let readable = others.values().map(|it| it.items.len()).sum::<usize>() - 1;
-    assert!(back.state == Shown && back.evidence.contains(&format!("read {readable} records")));
+    assert!(
+        back.state == Shown
+            && back
+                .evidence
+                .contains(&format!("decrypts {readable} records"))
+    );
 
     let (mut run, at) = stale();
     run.evidence.data.items[at].elsewhere.clear();
@@ -830,7 +848,7 @@ fn a_reader_has_no_writes_and_an_unwrapped_key_shows_them() {
     let writes = &run.judge(true, &[]).claims[1];
     assert!(writes.state == Shown && writes.evidence.contains("assumes"));
     // It may create its key at first, but a later write must reach a survivor too.
-    run.evidence.serves_from_ms = Some(1_200);
+    run.evidence.first_probe = Some(1_000..1_200);
     for (at_ms, expected) in [(1_100, Shown), (2_000, NotChecked)] {
         let sent = request("Encrypt", HOME, RequestResult::Succeeded);
         run.evidence.add(RecordedRequest { at_ms, ..sent });

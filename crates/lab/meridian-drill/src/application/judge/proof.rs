@@ -232,7 +232,7 @@ impl<'a> Proof<'a> {
         // A program may create its key at first. If it needs KMS to write later too, however
         // seldom, an unwrapped key shows nothing about those writes.
         let mut own = evidence.requests.of(RequestSource::Application);
-        let serves_ms = evidence.serves_from_ms.unwrap_or(u64::MAX);
+        let serves_ms = evidence.first_probe.as_ref().map_or(u64::MAX, |it| it.end);
         let keeps_key = keeps_key && !own.any(|it| is_write(it) && it.at_ms > serves_ms);
         let counts = self.in_each_kind(|period| {
             // A write may need more than the request that succeeded.
@@ -532,9 +532,11 @@ impl<'a> Proof<'a> {
         let readable = writes
             .values()
             .filter(|it| it.obstacle.is_none() && !it.has_unchecked);
+        let read = evidence.history.items_read_since(back.from_ms);
         shown(ServedAfterReturn {
             was_restarted: back.restart.as_ref().is_some_and(|it| it.error.is_none()),
             was_checked: back.check.is_some(),
+            has_read: writes.values().any(|it| !it.items.is_disjoint(&read)),
             readable: readable.map(|it| it.items.len()).sum(),
         })
     }

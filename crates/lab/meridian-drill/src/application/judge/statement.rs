@@ -243,6 +243,8 @@ pub(crate) enum Statement {
     ServedAfterReturn {
         was_restarted: bool,
         was_checked: bool,
+        /// Whether the application itself has read a record from the outage.
+        has_read: bool,
         readable: usize,
     },
 }

@@ -221,7 +221,9 @@ pub(super) fn sentence(statement: &Statement) -> String {
 
         NeverWrote => "It never encrypted or signed; if it can, use a --probe that writes".into(),
         WritesInTwoRegions => {
-            "It writes in two Regions and one failed; use a --probe that writes".into()
+            "It writes in two Regions and one failed; use a --probe that writes, or --waive writes \
+             if that is a health check"
+                .into()
         }
         NoWriteInSurvivor => {
             "No surviving Region encrypted or signed for it; use a --probe that writes".into()
@@ -345,17 +347,22 @@ pub(super) fn sentence(statement: &Statement) -> String {
         ServedAfterReturn {
             was_restarted,
             was_checked,
+            has_read,
             readable,
         } => format!(
-            "It served when the Region was back{}{}{}",
+            "It served when the Region was back{}{}{}{}",
             when(*was_restarted, ", also after a restart"),
             when(*was_checked, ", and your check succeeded"),
             when(
                 *readable > 0,
                 format!(
-                    "; it can read {} that it wrote during the outage",
+                    "; KMS there decrypts {} from the outage",
                     counted(readable, "record")
                 )
+            ),
+            when(
+                *readable > 0 && !has_read,
+                ", but your check read none of those"
             )
         ),
     }
@@ -419,7 +426,10 @@ fn unread(missing: &MissingRead) -> String {
         MissingRead::NoDataUsed => "It used no earlier data from the lost Region".into(),
         MissingRead::Any => "It read no earlier data in a surviving Region".into(),
         MissingRead::OfKey(key) => {
-            format!("It read no earlier data of the key {key} in a surviving Region")
+            format!(
+                "It read no earlier data of the key {key} in a surviving Region (--accept-unreadable \
+                 takes a health check's key)"
+            )
         }
     }
 }
