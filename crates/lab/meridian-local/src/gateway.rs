@@ -14,6 +14,7 @@ mod on_demand;
 mod pool;
 mod query_call;
 mod refusal;
+mod reset;
 mod route;
 mod service_call;
 mod services;
@@ -84,9 +85,10 @@ pub struct Gateway {
     pub(crate) status: OnceLock<Arc<EmulatorStatus>>,
     /// Held while `--drop-in` restarts the nodes, so that clients wait instead of failing.
     restarting: Arc<tokio::sync::RwLock<()>>,
-    /// Shared by the requests that are at a node. A snapshot of `local emulate` waits for them, and
-    /// holds up all others.
+    /// Shared by the requests that are at a node. A reset, and a snapshot of `local emulate`, wait
+    /// for them and hold up all others.
     traffic: Arc<tokio::sync::RwLock<()>>,
+    reset_begun: tokio::sync::Notify,
     /// Present in `local emulate`.
     pub(crate) emulation: OnceLock<Emulation>,
 }
@@ -133,6 +135,7 @@ impl Gateway {
             status: OnceLock::new(),
             restarting: Arc::default(),
             traffic,
+            reset_begun: tokio::sync::Notify::new(),
             emulation: OnceLock::new(),
         })
     }
@@ -253,7 +256,7 @@ impl Gateway {
                 .await?
                 .map(Either::Right),
             None => self
-                .handle(request, &destination, client, fixed)
+                .until_reset(Box::pin(self.handle(request, &destination, client, fixed)))
                 .await?
                 .map(Either::Left),
         })

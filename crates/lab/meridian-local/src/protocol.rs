@@ -65,6 +65,8 @@ pub enum Request {
         /// The state.
         state: AwaitedState,
     },
+    /// Returns the nodes to the snapshot.
+    Reset,
     /// The nodes have ended, and their files equal the snapshot.
     MarkSnapshot,
     /// What the supervisor has seen since then.

@@ -50,15 +50,15 @@ pub fn exists(dir: &DataDir) -> bool {
 
 /// Returns the cluster to its snapshot, without faults and with an empty list of calls.
 pub async fn reset(dir: &DataDir) -> Result<(), Error> {
-    let _lock = lock_layout(dir).await?;
-    reset_locked(dir, &dir.snapshot()).await?;
+    // In the supervisor, whose gateway holds up requests meanwhile.
+    control::request(dir, &Request::Reset).await?;
     if Cluster::open(dir)?.serving.emulator.drop_in {
         control::request(dir, &Request::ResetEmulator).await?;
     }
     Ok(())
 }
 
-/// Like [`reset`], for a caller that resets the emulator itself.
+/// The part of [`reset`] that concerns the nodes. The caller holds up requests.
 pub(crate) async fn reset_without_emulator(dir: &DataDir, snapshot: &Path) -> Result<(), Error> {
     let _lock = lock_layout(dir).await?;
     reset_locked(dir, snapshot).await

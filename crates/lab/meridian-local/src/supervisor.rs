@@ -184,6 +184,15 @@ impl Supervisor {
                     });
                 });
             }
+            Event::Request(Request::Reset, answer) => {
+                let reset = self.gateway.clone().reset(self.launcher.dir.clone());
+                tokio::spawn(async move {
+                    let _ = answer.send(match reset.await {
+                        Ok(()) => Reply::Done,
+                        Err(message) => Reply::Refused { message },
+                    });
+                });
+            }
             Event::Request(Request::AwaitNodes { state }, answer) => {
                 let health = self.health.clone();
                 tokio::spawn(async move {
@@ -246,7 +255,7 @@ impl Supervisor {
                 Reply::Done
             }
             // `handle` does the waiting.
-            Request::AwaitNodes { .. } => Reply::Done,
+            Request::AwaitNodes { .. } | Request::Reset => Reply::Done,
             Request::MarkSnapshot => {
                 let is_clean = self.nodes.values().all(|slot| slot.process.is_none())
                     && self.active_faults().is_empty();

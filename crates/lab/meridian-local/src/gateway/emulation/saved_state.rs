@@ -2,9 +2,7 @@
 //! user's snapshot. The emulator's own reset route returns to the one from before the hooks.
 
 use meridian_services::Checkpoint;
-use std::{path::PathBuf, sync::Arc, time::Duration};
-use tokio::{sync::oneshot, time::timeout};
-use tokio_util::task::AbortOnDropHandle;
+use std::{path::PathBuf, sync::Arc};
 
 use crate::{
     conventions::HookStage,
@@ -12,8 +10,6 @@ use crate::{
     snapshot,
 };
 
-/// A request at a frozen node would otherwise keep a reset from thawing it.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_EMULATION: &str = "this cluster is not run by `meridian local emulate`";
 
 pub(super) struct SavedState {
@@ -82,7 +78,7 @@ impl Gateway {
         let saved = saved.map_err(|why| {
             format!("there is no snapshot to return to, because it failed: {why}")
         })?;
-        let held = self.hold_requests().await;
+        let held = self.hold_for_reset().await;
         let reset = snapshot::reset_without_emulator(&emulation.dir, &saved.snapshot).await;
         reset.map_err(|it| it.explain())?;
         emulation.signed_regions.lock().clear();
@@ -107,19 +103,6 @@ impl Gateway {
                 )),
             },
         )
-    }
-
-    /// New requests wait until the result is dropped, also if earlier ones have not ended.
-    async fn hold_requests(&self) -> AbortOnDropHandle<()> {
-        let (drained, has_drained) = oneshot::channel();
-        let traffic = self.traffic.clone();
-        let holder = AbortOnDropHandle::new(tokio::spawn(async move {
-            let _held = traffic.write().await;
-            let _ = drained.send(());
-            std::future::pending().await
-        }));
-        let _ = timeout(DRAIN_TIMEOUT, has_drained).await;
-        holder
     }
 }
 
