@@ -378,6 +378,7 @@ components:
       properties:
         description: { type: string }
         hits: { type: [integer, "null"] }
+        matches: { type: [integer, "null"] }
         active: { type: boolean }
         age_ms: { type: integer }
         lasted_ms: { type: integer }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::mem::discriminant;
 
 use crate::{
-    call_fault::CallFault,
+    call_fault::{CallFault, Outcome},
     fault_meter::FaultId,
     layout::Cluster,
     links::{LinkFault, LinkReport, Sides, Way},
@@ -77,6 +77,8 @@ pub struct FaultRecord {
     pub description: String,
     /// The requests or transmissions that it has affected. Absent if the nodes carry it out.
     pub hits: Option<u64>,
+    /// The requests that a fault of `fail-calls` has selected, whether or not it affected them.
+    pub matches: Option<u64>,
     /// `false` once it is healed, replaced or used up.
     pub active: bool,
     /// The time since it was injected.
@@ -130,6 +132,10 @@ impl Fault {
             Self::Link { fault, .. } => !matches!(fault, LinkFault::SlowReplication { .. }),
             Self::Call(_) => true,
         }
+    }
+
+    pub(crate) fn counts_matches(&self) -> bool {
+        matches!(self, Self::Call(fault) if !matches!(fault.outcome, Outcome::EventualConsistency { .. }))
     }
 
     pub(crate) fn describe(&self, cluster: &Cluster) -> String {

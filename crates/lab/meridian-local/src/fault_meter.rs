@@ -24,6 +24,7 @@ struct Shared {
     injected: Instant,
     lasted: OnceLock<Duration>,
     hits: AtomicU64,
+    matches: AtomicU64,
     rng: Mutex<StdRng>,
 }
 
@@ -35,6 +36,7 @@ impl FaultMeter {
             injected: Instant::now(),
             lasted: OnceLock::new(),
             hits: AtomicU64::new(0),
+            matches: AtomicU64::new(0),
             rng: Mutex::new(StdRng::seed_from_u64(seed)),
         }))
     }
@@ -53,6 +55,14 @@ impl FaultMeter {
 
     pub(crate) fn hits(&self) -> u64 {
         self.0.hits.load(Relaxed)
+    }
+
+    pub(crate) fn count_match(&self) {
+        self.0.matches.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn matches(&self) -> u64 {
+        self.0.matches.load(Relaxed)
     }
 
     /// Records that the fault has ended at this age. The first call counts.

@@ -173,11 +173,14 @@ impl CallFaults {
             return None;
         }
         let mut entries = self.entries();
-        let mut matching = entries
+        // Collected, so that the faults behind the one that fires count the request too.
+        let matching: Vec<&mut Entry> = entries
             .iter_mut()
             .filter(|entry| entry.staleness().is_none() && entry.fault.calls.has(asked))
-            .filter(|entry| entry.fault.is_on(entry.meter.age()));
-        let entry = matching.find_map(|entry| {
+            .inspect(|entry| entry.meter.count_match())
+            .filter(|entry| entry.fault.is_on(entry.meter.age()))
+            .collect();
+        let entry = matching.into_iter().find_map(|entry| {
             if let Some(skip) = entry.fault.skip {
                 entry.fault.skip = skip.checked_sub(1).filter(|left| *left > 0);
                 return None;
@@ -325,6 +328,29 @@ mod tests {
         let met = ["Encrypt", "Decrypt", "Encrypt", "Encrypt", "Encrypt"]
             .map(|name| meets(&faults, name));
         assert_eq!(met, [false, false, false, true, false]);
+    }
+
+    #[test]
+    fn a_request_matches_a_fault_that_lets_it_pass_or_is_behind_another() {
+        let faults = CallFaults::default();
+        let plain = fault(Outcome::Disconnect, None, None);
+        let meters = [(0, None), (Share::ALL.ppm, Some(5))]
+            .into_iter()
+            .chain([(Share::ALL.ppm, None); 2])
+            .map(|(share_ppm, skip)| {
+                let meter = FaultMeter::new(1, 0);
+                let fault = CallFault {
+                    share_ppm,
+                    skip,
+                    ..plain.clone()
+                };
+                faults.add(fault, meter.clone());
+                meter
+            });
+        let meters = Vec::from_iter(meters);
+        assert!(meets(&faults, "Encrypt") && !meets(&faults, "Decrypt"));
+        let counts = Vec::from_iter(meters.iter().map(|meter| (meter.matches(), meter.hits())));
+        assert_eq!(counts, [(1, 0), (1, 0), (1, 1), (1, 0)]);
     }
 
     #[test]

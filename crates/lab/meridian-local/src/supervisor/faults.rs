@@ -266,6 +266,7 @@ impl ListedFault {
             fault: self.fault.clone(),
             description: self.description.clone(),
             hits: self.fault.counts_hits().then(|| self.meter.hits()),
+            matches: self.fault.counts_matches().then(|| self.meter.matches()),
             active: lasted.is_none() && !self.fault.is_repair(),
             age_ms: whole_ms(self.meter.age()).unwrap_or(u64::MAX),
             lasted_ms: whole_ms(lasted.unwrap_or_else(|| self.meter.age())).unwrap_or(u64::MAX),
