@@ -144,7 +144,10 @@ def simulate(cluster, tmp_path, case: dict, key: str) -> dict:
     for member, flag in flags.items():
         if case.get(member):
             path = tmp_path / f"{member}.json"
-            path.write_text(document(case[member]), encoding="utf-8")
+            # As the AWS CLI saves them. `unused.json` is a bare policy.
+            text = document(case[member])
+            saved = {"Policy": text} if member == "key_policy" else {"PolicyDocument": json.loads(text)}
+            path.write_text(json.dumps(saved), encoding="utf-8")
             arguments += [flag, path]
     if case["key_policy"] is None:
         path = tmp_path / "unused.json"

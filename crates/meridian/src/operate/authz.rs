@@ -169,7 +169,7 @@ impl SimulateArgs {
             let document = kms_os::file::read_text_file(path).map_err(io_error("read", path))?;
             Ok(messages::SupposedPolicy {
                 kind: kind.into(),
-                document: document.to_string(),
+                document: kms_config::policy_document(&document),
             })
         };
         key.chain(identity)

@@ -5,6 +5,7 @@
 
 mod error;
 mod limits;
+mod policy;
 pub mod yaml;
 
 use kms_os::file::read_text_file;
@@ -12,6 +13,7 @@ use serde::de::DeserializeOwned;
 use std::path::Path;
 
 pub use error::{ContentError, LoadError};
+pub use policy::policy_document;
 
 /// Reads and parses a TOML file.
 pub fn read_toml<T: DeserializeOwned>(path: &Path) -> Result<T, LoadError> {
