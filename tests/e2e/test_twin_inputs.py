@@ -306,6 +306,7 @@ def test_every_form_gives_the_report_of_a_trail_file(twin: Twin, form: str) -> N
         ("ZIP", b"PK\x03\x04"),
         ("empty", ""),
         ("not Unicode text", "{}".encode("utf-16-le")),
+        ("not Unicode text", "eventname,useridentity,requestparameters\nDecrypt,{},Zürich".encode("cp1252")),
         ("damaged", TRAIL[:100]),
     ],
 )

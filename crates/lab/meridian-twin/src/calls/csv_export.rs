@@ -3,6 +3,7 @@
 
 use csv::{ByteRecord, ReaderBuilder};
 use kms_failover::json::Lenient;
+use kms_os::file::EncodingError;
 use serde_json::Value;
 use std::io::{self, Read};
 
@@ -73,6 +74,9 @@ impl Layout {
             .map_or(0, |last| last + 1);
         for row in rows(text, self.delimiter).skip(self.leading_rows) {
             let row = row?;
+            if row.iter().any(|cell| str::from_utf8(cell).is_err()) {
+                return Err(EncodingError.into());
+            }
             // Concatenated files repeat the header.
             if cells(&row).all(|cell| cell.is_empty()) || column_names(&row) == self.columns {
                 continue;
