@@ -355,7 +355,11 @@ def test_findings_are_ordered_by_impact_and_accepted_by_call(binary, tmp_path):
     known = tmp_path / "known.toml"
     known.write_text("\ufeff" + known.read_text().replace("data-loss", "Data-Loss"), newline="\r\n")
     run(tmp_path, *flags, "--", "sh", "-c", script, expect=0)
-    run(tmp_path, *flags, "--", "sh", "-c", script.replace("alias/data", "alias/audit"), expect=1)
+    printed = '[[finding]]\nname = "{name}"\ncall = "{call}"\n'
+    known.write_text("".join(printed.format(**it) for it in report["findings"]))
+    assert "not found" not in str(run(tmp_path, *flags, "--", "sh", "-c", script, expect=0)["warnings"])
+    other = run(tmp_path, *flags, "--", "sh", "-c", script.replace("alias/data", "alias/audit"), expect=1)
+    assert any("with alias/data` is accepted, but was not found" in it for it in other["warnings"])
 
 
 @pytest.mark.parametrize("drop_in", [[], ["--drop-in"]])

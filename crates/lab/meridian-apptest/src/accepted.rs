@@ -46,7 +46,7 @@ pub(crate) struct AcceptedFile {
 #[serde(deny_unknown_fields)]
 pub(crate) struct AcceptedFinding {
     pub(crate) name: String,
-    /// A pattern for [`KeyLabels::call_id`].
+    /// A pattern for [`KeyLabels::call_id`], or for the call as the report prints it.
     pub(crate) call: String,
     #[serde(default)]
     pub(crate) reason: String,
@@ -88,8 +88,12 @@ impl FindingPolicy {
 
 impl AcceptedFinding {
     pub(crate) fn covers(&self, weakness: Weakness, call_id: &str) -> bool {
+        self.is_for(weakness)
+            && WildMatch::new_case_insensitive(&without_region(&self.call)).matches(call_id)
+    }
+
+    pub(crate) fn is_for(&self, weakness: Weakness) -> bool {
         self.name.eq_ignore_ascii_case(&weakness.to_string())
-            && WildMatch::new_case_insensitive(self.call.trim()).matches(call_id)
     }
 }
 
@@ -167,7 +171,14 @@ impl KeyLabels {
         let all = [(found.weakness, found.call.as_ref())]
             .into_iter()
             .chain(former);
-        all.map(|(name, call)| (name, self.call_id(call))).collect()
+        all.flat_map(|(name, call)| {
+            let printed = call.map(|it| without_region(&it.to_string()));
+            [self.call_id(call)]
+                .into_iter()
+                .chain(printed)
+                .map(move |id| (name, id))
+        })
+        .collect()
     }
 
     /// Describes a call in words that are the same in every test and Region.
@@ -185,4 +196,13 @@ impl KeyLabels {
             None => call.operation.clone(),
         }
     }
+}
+
+/// The report prints `OPERATION in REGION with KEY`, but a finding stands for all Regions.
+fn without_region(call: &str) -> String {
+    let mut words = Vec::from_iter(call.split_whitespace());
+    if let [_, "in", _, ..] = words[..] {
+        words.drain(1..3);
+    }
+    words.join(" ")
 }

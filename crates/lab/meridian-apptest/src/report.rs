@@ -284,19 +284,20 @@ impl Report {
             self.warn(warning);
         }
         for entry in &options.policy.accepted.finding {
-            if self.complete
-                && stopped.is_none()
-                && !self
-                    .findings
-                    .iter()
-                    .flat_map(|finding| &finding.waivable_as)
-                    .any(|(name, call_id)| entry.covers(*name, call_id))
-            {
-                self.warn(format!(
-                    "`{}` of `{}` is accepted, but was not found",
-                    entry.name, entry.call
-                ));
+            let found = self.runs.iter().flat_map(|run| &run.findings);
+            let mut names = found.clone().flat_map(|it| &it.waivable_as);
+            if names.any(|(name, call_id)| entry.covers(*name, call_id)) {
+                continue;
             }
+            let hint = match found.clone().find(|it| entry.is_for(it.name)) {
+                Some(other) => format!("; it was found for `{}`", other.call_id),
+                None if self.complete && stopped.is_none() => String::new(),
+                None => " in the runs that were made".to_owned(),
+            };
+            self.warn(format!(
+                "`{}` of `{}` is accepted, but was not found{hint}",
+                entry.name, entry.call
+            ));
         }
         self.stopped = stopped.or_else(|| {
             self.runs
