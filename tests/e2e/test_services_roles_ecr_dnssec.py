@@ -334,6 +334,8 @@ def test_a_zone_is_signed_with_its_key_until_route_53_loses_that(account):
     assert state() == ("NOT_SIGNING", [])
     with fails("KeySigningKeyWithActiveStatusNotFound"):
         route53.enable_hosted_zone_dnssec(HostedZoneId=zone)
+    with fails("DNSSECNotFound"):
+        route53.disable_hosted_zone_dnssec(HostedZoneId=zone)
     account.kms.disable_key(KeyId=(disabled := account.signing_key(permission)))
     unusable = [disabled, account.signing_key(), account.key(permission), account.signing_key(permission, region=FAR)]
     for bad, by in [*((it, None) for it in unusable), (key, account.user("kms:DescribeKey", "kms:GetPublicKey"))]:
@@ -351,6 +353,9 @@ def test_a_zone_is_signed_with_its_key_until_route_53_loses_that(account):
     with fails("KeySigningKeyAlreadyExists", status=409):
         account.add_signing_key(zone, key, "second")
 
+    # Terraform does this for `signing_status = "NOT_SIGNING"`.
+    route53.disable_hosted_zone_dnssec(HostedZoneId=zone)
+    assert state() == ("NOT_SIGNING", ["ACTIVE"])
     route53.enable_hosted_zone_dnssec(HostedZoneId=zone)
     assert state() == ("SIGNING", ["ACTIVE"])
     with fails("KeySigningKeyInUse"):

@@ -120,10 +120,10 @@ impl Zone {
                 "KeySigningKeyWithActiveStatusNotFound",
                 "The zone has no active key-signing key.",
             ));
-        } else if !is_signing && !self.is_signing {
+        } else if !is_signing && self.keys.is_empty() {
             return Err(Error::client(
                 "DNSSECNotFound",
-                "The zone does not have DNSSEC enabled.",
+                "The hosted zone does not have any DNSSEC resources.",
             ));
         }
         self.is_signing = is_signing;
