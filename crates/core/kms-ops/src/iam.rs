@@ -21,6 +21,7 @@ mod events;
 mod groups;
 mod ids;
 mod inline_policies;
+mod instance_profiles;
 mod managed_policies;
 mod oidc_providers;
 mod owner;

@@ -29,8 +29,8 @@ pub use key_id::identity_key_id;
 pub use parts::IdentityPart;
 pub use record::{
     AccessKey, AccessKeyOwner, AccessKeySecret, AccessKeyStatus, Group, IdentityKey,
-    IdentityRecord, ManagedPolicy, OidcProvider, PolicyVersion, RecoverableSecret, RegionKeys,
-    Role, User,
+    IdentityRecord, InstanceProfile, ManagedPolicy, OidcProvider, PolicyVersion, RecoverableSecret,
+    RegionKeys, Role, User,
 };
 pub use retired_secrets::SecretFingerprint;
 pub(crate) use revocation::SinceFork;

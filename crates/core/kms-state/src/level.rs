@@ -77,6 +77,8 @@ impl Level {
     pub const CLOCK_SETBACKS: Self = Self(9);
     /// Nodes store keys and certificates that the kit delivers. An earlier release ignores those.
     pub const DELIVERIES: Self = Self(9);
+    /// A local cluster has instance profiles.
+    pub const INSTANCE_PROFILES: Self = Self(9);
 
     /// The newest level of the previous release, and the lowest at which this one serves.
     pub const FLOOR: Self = Self(8);

@@ -102,7 +102,9 @@ pub(crate) fn permissions(record: &IdentityRecord) -> Option<IdentityRecord> {
         }
         IdentityRecord::AccessKey(key) => key.sealed_secret.clear(),
         IdentityRecord::OidcProvider(_) => {}
-        IdentityRecord::AccessKeySecret(_) | IdentityRecord::RecoveryKey(_) => return None,
+        IdentityRecord::AccessKeySecret(_)
+        | IdentityRecord::InstanceProfile(_)
+        | IdentityRecord::RecoveryKey(_) => return None,
     }
     Some(record)
 }

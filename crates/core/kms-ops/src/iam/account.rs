@@ -5,7 +5,6 @@ use kms_state::{IdentityKey, IdentityRecord};
 use super::{
     IamError, Tree,
     call::{Decided, IamContext},
-    owner::OwnerKind,
     page::page,
 };
 
@@ -60,16 +59,6 @@ pub(super) fn aliases(context: &IamContext<'_>) -> Result<Decided, IamError> {
     Ok(Decided::Answer(Some(page(
         context,
         "AccountAliases",
-        std::iter::empty(),
-    )?)))
-}
-
-/// No instance profiles exist; tools ask before they delete a role.
-pub(super) fn instance_profiles(context: &IamContext<'_>) -> Result<Decided, IamError> {
-    OwnerKind::Role.authorized(context, "iam:ListInstanceProfilesForRole")?;
-    Ok(Decided::Answer(Some(page(
-        context,
-        "InstanceProfiles",
         std::iter::empty(),
     )?)))
 }

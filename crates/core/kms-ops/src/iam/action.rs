@@ -3,7 +3,7 @@
 use super::{
     IamError, access_keys, account, attachments, authorization_details, boundaries,
     call::{Decided, IamContext},
-    events, groups, inline_policies, managed_policies, oidc_providers,
+    events, groups, inline_policies, instance_profiles, managed_policies, oidc_providers,
     owner::OwnerKind::{Group, Role, User},
     policy_versions, roles, service_linked, sessions, tags, users, web_identity,
 };
@@ -144,7 +144,13 @@ actions! {
     "iam" GetAccountAuthorizationDetails |context, _| authorization_details::get(context);
     "iam" GetAccountSummary |context, _| account::summary(context);
     "iam" ListAccountAliases |context, _| account::aliases(context);
-    "iam" ListInstanceProfilesForRole |context, _| account::instance_profiles(context);
+    "iam" ListInstanceProfilesForRole |context, _| instance_profiles::list_for_role(context);
+    "iam" CreateInstanceProfile instance_profiles::create;
+    "iam" GetInstanceProfile instance_profiles::get;
+    "iam" ListInstanceProfiles instance_profiles::list;
+    "iam" AddRoleToInstanceProfile instance_profiles::add_role;
+    "iam" RemoveRoleFromInstanceProfile instance_profiles::remove_role;
+    "iam" DeleteInstanceProfile instance_profiles::delete;
     "sts" GetCallerIdentity |context, _| sessions::caller_identity(context);
     "sts" AssumeRole sessions::assume_role;
     "sts" AssumeRoleWithWebIdentity web_identity::assume_role;

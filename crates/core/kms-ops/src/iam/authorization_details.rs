@@ -9,7 +9,7 @@ use super::{
     call::{Decided, IamContext},
     groups,
     inline_policies::encoded,
-    managed_policies,
+    instance_profiles, managed_policies,
     owner::{self, Owner},
     page::page_with,
     params::violation,
@@ -151,7 +151,14 @@ fn identity_detail(context: &IamContext<'_>, owner: &Owner) -> Tree {
         }
         Owner::Group(group) => groups::shown(group).with([("GroupPolicyList", inline)]),
         Owner::Role(role) => roles::shown(context, role, roles::Detail::Basic).with([
-            ("InstanceProfileList", Tree::List(Vec::new())),
+            (
+                "InstanceProfileList",
+                Tree::List(
+                    instance_profiles::of_role(context, &role.name)
+                        .map(|it| instance_profiles::shown(context, it))
+                        .collect(),
+                ),
+            ),
             ("RolePolicyList", inline),
             ("Tags", tags::shown(&role.tags)),
             roles::last_used(),

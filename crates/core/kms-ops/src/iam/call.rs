@@ -91,7 +91,7 @@ impl<'a> IamContext<'a> {
     }
 
     /// Returns `true` if the emulator behind a local cluster has an instance profile or a login
-    /// profile for the entity to delete. Meridian stores neither.
+    /// profile for the entity to delete. The cluster stores neither then.
     pub(super) fn has_profile_in_emulator(&self) -> bool {
         self.call.circumstances.via.is_some() && self.params().get("MeridianInUse").is_some()
     }

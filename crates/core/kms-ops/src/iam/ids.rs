@@ -16,6 +16,7 @@ pub(crate) enum Kind {
     Group,
     Role,
     Policy,
+    InstanceProfile,
     AccessKey,
     SessionKey,
 }
@@ -27,6 +28,7 @@ impl Kind {
             Self::Group => ("AGPA", 17),
             Self::Role => ("AROA", 17),
             Self::Policy => ("ANPA", 17),
+            Self::InstanceProfile => ("AIPA", 17),
             Self::AccessKey => ("AKIA", 16),
             Self::SessionKey => ("ASIA", 16),
         }

@@ -226,6 +226,7 @@ pub(super) fn all(view: &State, account: kms_types::AccountId) -> impl Iterator<
                 | IdentityRecord::AccessKey(_)
                 | IdentityRecord::AccessKeySecret(_)
                 | IdentityRecord::RecoveryKey(_)
+                | IdentityRecord::InstanceProfile(_)
                 | IdentityRecord::OidcProvider(_) => None,
             })
             .collect();

@@ -8,6 +8,7 @@ use super::{
     call::{Decided, IamContext},
     ids::{self, Kind},
     inline_policies::{encoded, size},
+    instance_profiles,
     owner::{OwnerKind, check_modifiable},
     page::page,
     params::{DESCRIPTION, DOCUMENT, NAME},
@@ -230,7 +231,11 @@ pub(super) fn delete(context: &IamContext<'_>) -> Result<Decided, IamError> {
     if !role.inline_policies.is_empty() {
         return conflict("Cannot delete entity, must delete policies first.");
     }
-    if context.has_profile_in_emulator() {
+    if context.has_profile_in_emulator()
+        || instance_profiles::of_role(context, &role.name)
+            .next()
+            .is_some()
+    {
         return conflict("Cannot delete entity, must remove roles from instance profile first.");
     }
     let mut change = Change::new();

@@ -131,6 +131,7 @@ fn iam_resources(f: &mut Fixture) -> Vec<(&'static str, String)> {
         ("RoleName", "target"),
         ("GroupName", "target"),
         ("PolicyName", "target"),
+        ("InstanceProfileName", "target"),
         ("Name", "target"),
         ("RoleSessionName", "session"),
         ("ExternalId", "external"),
@@ -161,6 +162,7 @@ fn iam_resources(f: &mut Fixture) -> Vec<(&'static str, String)> {
         Action::CreateRole,
         Action::CreateGroup,
         Action::CreateOpenIDConnectProvider,
+        Action::CreateInstanceProfile,
         Action::CreateAccessKey,
     ] {
         made = f.iam(&root(), action, &borrowed(&params)).unwrap();
@@ -177,6 +179,10 @@ fn borrowed<'a>(params: &'a [(&'static str, String)]) -> Vec<(&'static str, &'a 
 #[test]
 fn every_action_of_iam_sts_and_cloudtrail_has_its_condition_keys() {
     let mut f = Fixture::new();
+    // Only a local cluster has instance profiles.
+    let refused = f.iam(&root(), Action::ListInstanceProfiles, &[]);
+    assert!(matches!(refused, Err(IamError::InvalidAction(_))));
+    f.settings.is_local = true;
     let ann = caller(&mut f);
     let params = iam_resources(&mut f);
     let params = borrowed(&params);

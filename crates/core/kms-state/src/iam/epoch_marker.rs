@@ -54,6 +54,7 @@ impl IdentityRecord {
             Self::Policy(policy) => Some(policy.created_at),
             Self::AccessKey(key) => Some(key.created_at),
             Self::OidcProvider(provider) => Some(provider.created_at),
+            Self::InstanceProfile(profile) => Some(profile.created_at),
             Self::AccessKeySecret(_) | Self::RecoveryKey(_) => None,
         }
     }

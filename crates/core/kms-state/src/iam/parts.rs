@@ -263,6 +263,7 @@ fn fields_of(record: &IdentityRecord) -> BTreeMap<String, Vec<u8>> {
             parts.add_set(CLIENT_ID, &provider.client_ids);
             parts.add_map("tag", &provider.tags);
         }
+        IdentityRecord::InstanceProfile(_) => {}
         IdentityRecord::RecoveryKey(key) => parts.add("replacement", key),
         // The home encrypts secrets again by itself.
         IdentityRecord::AccessKeySecret(_) => return BTreeMap::new(),

@@ -28,6 +28,8 @@ pub enum IdentityKey {
     RecoveryKey,
     /// An OpenID Connect provider by account and URL.
     OidcProvider(AccountId, String),
+    /// An instance profile by account and lower-case name.
+    InstanceProfile(AccountId, String),
 }
 
 impl std::fmt::Display for IdentityKey {
@@ -41,6 +43,7 @@ impl std::fmt::Display for IdentityKey {
             Self::Role(account, name) => ("role", account, name),
             Self::Policy(account, name) => ("policy", account, name),
             Self::OidcProvider(account, url) => ("OIDC provider", account, url),
+            Self::InstanceProfile(account, name) => ("instance profile", account, name),
             Self::AccessKey(id) | Self::AccessKeySecret(id) => return write!(f, "access key {id}"),
             Self::RecoveryKey => return f.write_str("the recovery key"),
         };
@@ -62,6 +65,11 @@ impl IdentityKey {
     /// The key of a role.
     pub fn role(account: AccountId, name: &str) -> Self {
         Self::Role(account, name.to_lowercase())
+    }
+
+    /// The key of an instance profile.
+    pub fn instance_profile(account: AccountId, name: &str) -> Self {
+        Self::InstanceProfile(account, name.to_lowercase())
     }
 
     /// The key of a managed policy.
@@ -89,6 +97,8 @@ pub enum IdentityRecord {
     RecoveryKey(RecoveryPublic),
     /// An OpenID Connect provider.
     OidcProvider(OidcProvider),
+    /// An instance profile.
+    InstanceProfile(InstanceProfile),
 }
 
 impl IdentityRecord {
@@ -102,6 +112,7 @@ impl IdentityRecord {
             Self::AccessKey(key) => IdentityKey::AccessKey(key.id.clone()),
             Self::AccessKeySecret(secret) => IdentityKey::AccessKeySecret(secret.id.clone()),
             Self::RecoveryKey(_) => IdentityKey::RecoveryKey,
+            Self::InstanceProfile(it) => IdentityKey::instance_profile(it.account, &it.name),
             Self::OidcProvider(provider) => {
                 IdentityKey::OidcProvider(provider.account, provider.url.clone())
             }
@@ -119,6 +130,7 @@ impl IdentityRecord {
             Self::AccessKey(_)
             | Self::AccessKeySecret(_)
             | Self::RecoveryKey(_)
+            | Self::InstanceProfile(_)
             | Self::OidcProvider(_) => None,
         }
     }
@@ -321,6 +333,38 @@ impl OidcProvider {
     /// The ARN.
     pub fn arn(&self) -> String {
         format!("arn:aws:iam::{}:oidc-provider/{}", self.account, self.url)
+    }
+}
+
+/// The container by which an EC2 instance gets a role.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InstanceProfile {
+    /// The account.
+    pub account: AccountId,
+    /// The path.
+    pub path: String,
+    /// The name as written.
+    pub name: String,
+    /// `AIPA...`.
+    pub id: String,
+    /// Creation, in Region time.
+    pub created_at: Timestamp,
+    /// The name of its role, as written.
+    pub role: Option<String>,
+    /// Tags.
+    pub tags: BTreeMap<String, String>,
+}
+
+impl InstanceProfile {
+    /// The ARN.
+    pub fn arn(&self) -> String {
+        let Self {
+            account,
+            path,
+            name,
+            ..
+        } = self;
+        format!("arn:aws:iam::{account}:instance-profile{path}{name}")
     }
 }
 

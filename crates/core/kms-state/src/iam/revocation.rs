@@ -154,7 +154,7 @@ impl Draft<'_> {
             IdentityRecord::Role(role) => {
                 self.release_policies(role.account, &role.attached_policies, &role.boundary)?;
             }
-            IdentityRecord::OidcProvider(_) => {}
+            IdentityRecord::OidcProvider(_) | IdentityRecord::InstanceProfile(_) => {}
             // These may hold a Deny.
             IdentityRecord::Group(_) | IdentityRecord::Policy(_) => return None,
             IdentityRecord::AccessKeySecret(_) | IdentityRecord::RecoveryKey(_) => return None,

@@ -313,6 +313,7 @@ fn same_kind(key: &IdentityKey, first: &IdentityKey) -> bool {
     match (key, first) {
         (User(a, _), User(b, _)) | (Group(a, _), Group(b, _)) | (Role(a, _), Role(b, _)) => a == b,
         (Policy(a, _), Policy(b, _)) | (OidcProvider(a, _), OidcProvider(b, _)) => a == b,
+        (IdentityKey::InstanceProfile(a, _), IdentityKey::InstanceProfile(b, _)) => a == b,
         (AccessKey(_), AccessKey(_)) => true,
         (AccessKeySecret(_), AccessKeySecret(_)) => true,
         _ => false,
@@ -568,6 +569,7 @@ fn record_key(key: &IdentityKey) -> Vec<u8> {
         IdentityKey::Role(account, name) => (b'r', account.to_string(), name),
         IdentityKey::Policy(account, name) => (b'p', account.to_string(), name),
         IdentityKey::OidcProvider(account, url) => (b'o', account.to_string(), url),
+        IdentityKey::InstanceProfile(account, name) => (b'i', account.to_string(), name),
         IdentityKey::AccessKey(id) => (b'k', String::new(), id),
         IdentityKey::AccessKeySecret(id) => (b's', String::new(), id),
         IdentityKey::RecoveryKey => return vec![Identity::BYTE, part::RECORD, b'y'],

@@ -448,6 +448,22 @@ fn the_secret_of_an_access_key_is_golden() {
     assert_eq!(decode::<IdentityRecord>(&bytes).unwrap(), record);
 }
 
+#[test]
+fn an_instance_profile_is_golden() {
+    let record = IdentityRecord::InstanceProfile(kms_state::iam::InstanceProfile {
+        account: account(),
+        path: "/".into(),
+        name: "Web".into(),
+        id: "AIPA1".into(),
+        created_at: kms_types::Timestamp::from_millis(7),
+        role: Some("r".into()),
+        tags: BTreeMap::from([("k".into(), "v".into())]),
+    });
+    let bytes = encode(&(record.key(), &record));
+    insta::assert_snapshot!(hex::encode(&bytes));
+    assert_eq!(decode(&bytes).ok(), Some((record.key(), record)));
+}
+
 /// A log holds the command, and the table of proposals its outcome.
 #[test]
 fn a_lot_of_promotions_is_golden() {
