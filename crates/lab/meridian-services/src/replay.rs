@@ -1,7 +1,9 @@
 //! Returns the emulator to an earlier state, by resetting it and repeating the recorded requests.
 //!
 //! The emulator then draws other ids. They are translated in all later traffic, so that clients and
-//! the cluster keep the first ones.
+//! the cluster keep the first ones. Users' payloads are left as they are.
+
+mod payloads;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -21,10 +23,11 @@ use crate::{
     error::{Error, Result},
     full,
     headers::HeadersExt,
-    payload, protocol,
+    payload,
     settings::SEEN,
     shared::adoption,
 };
+use payloads::Payloads;
 
 const MAX_RECORDED_BYTES: usize = 512 << 20;
 /// An endless recording costs a long-lived emulator memory, and each reset time.
@@ -153,28 +156,27 @@ impl Emulator {
         if self.replay.lock().to_emulator.is_empty() {
             return self.transmit(request).await;
         }
-        // The content of S3 objects is the user's, and has checksums.
         let (mut head, mut body) = request.into_parts();
-        let is_s3 = protocol::signing_name(&head).is_none_or(|name| name == "s3");
+        let payloads = Payloads::of(&head);
         let uri = translated(
             head.uri.to_string().as_bytes(),
             &self.replay.lock().to_emulator,
         );
         head.uri = uri.try_into().map_err(Error::internal)?;
         translate_headers(&mut head.headers, &self.replay.lock().to_emulator);
-        if !is_s3 || head.uri.query().is_some_and(|it| it.starts_with("delete")) {
+        if !payloads.fills_request {
             let bytes = payload::read(body).await?;
-            body = full(translated(&bytes, &self.replay.lock().to_emulator));
+            body = full(payloads.translated(&bytes, &self.replay.lock().to_emulator));
         }
         let (mut head, mut body) = self
             .transmit(Request::from_parts(head, body))
             .await?
             .into_parts();
         translate_headers(&mut head.headers, &self.replay.lock().from_emulator);
-        if !head.headers.contains_key("etag") {
+        if !payloads.fills_response(&head.headers) {
             head.headers.remove("x-amz-crc32");
             let bytes = payload::read(body).await?;
-            body = full(translated(&bytes, &self.replay.lock().from_emulator));
+            body = full(payloads.translated(&bytes, &self.replay.lock().from_emulator));
         }
         Ok(Response::from_parts(head, body))
     }
@@ -339,8 +341,10 @@ fn translated(text: &[u8], ids: &Ids) -> Vec<u8> {
 }
 
 fn translate_headers(headers: &mut HeaderMap, ids: &Ids) {
-    for value in headers.values_mut() {
-        if let Ok(other) = translated(value.as_bytes(), ids).try_into() {
+    for (name, value) in headers {
+        if !name.as_str().starts_with("x-amz-meta-")
+            && let Ok(other) = translated(value.as_bytes(), ids).try_into()
+        {
             *value = other;
         }
     }

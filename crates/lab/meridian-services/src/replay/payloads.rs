@@ -1,0 +1,145 @@
+//! Finds the user's own data in the emulator's traffic. It has checksums, and is never translated.
+
+use http::{HeaderMap, request::Parts};
+use serde::de::IgnoredAny;
+
+use super::{Ids, pieces};
+use crate::{headers::HeadersExt, protocol};
+
+/// The members that hold payloads or their checksums, by signing name. Those of Parameter Store are
+/// not among them, because stacks write and read ids there.
+const MEMBERS: [(&str, &str); 7] = [
+    (
+        "dynamodb",
+        "Attributes ExclusiveStartKey ExpressionAttributeNames ExpressionAttributeValues Item \
+         Items Key Keys LastEvaluatedKey NewImage OldImage Responses S SS Statement",
+    ),
+    ("events", "Detail"),
+    ("logs", "filterPattern message"),
+    ("secretsmanager", "SecretString"),
+    ("sns", "Message StringValue Subject"),
+    (
+        "sqs",
+        "Body MD5OfBody MD5OfMessageAttributes MD5OfMessageBody MessageAttributes MessageBody \
+         StringValue",
+    ),
+    ("states", "input output"),
+];
+
+/// Where the bodies of one request and its response have payloads.
+pub(super) struct Payloads {
+    pub(super) fills_request: bool,
+    is_invocation: bool,
+    members: &'static str,
+}
+
+impl Payloads {
+    pub(super) fn of(head: &Parts) -> Self {
+        let service = protocol::signing_name(head);
+        let is_invocation = match service.as_deref() {
+            Some("lambda") => head
+                .uri
+                .path()
+                .trim_end_matches('/')
+                .ends_with("invocations"),
+            service => service == Some("execute-api"),
+        };
+        // An unsigned request is an application's or S3's, unless it names an API, as Cognito's do.
+        let is_s3 = service
+            .as_deref()
+            .map_or(protocol::target(head).is_empty(), |it| it == "s3");
+        let is_deletion = head.uri.query().is_some_and(|it| it.starts_with("delete"));
+        let members = MEMBERS.iter().find(|it| Some(it.0) == service.as_deref());
+        Self {
+            fills_request: is_invocation || is_s3 && !is_deletion,
+            is_invocation,
+            members: members.map_or("", |it| it.1),
+        }
+    }
+
+    pub(super) fn fills_response(&self, headers: &HeaderMap) -> bool {
+        let kind = headers.text("content-type").unwrap_or_default();
+        self.is_invocation || headers.contains_key("etag") || kind.contains("eventstream")
+    }
+
+    /// Translates the ids outside of payloads. Keeps the length of the text.
+    pub(super) fn translated(&self, mut text: &[u8], ids: &Ids) -> Vec<u8> {
+        let mut result = Vec::with_capacity(text.len());
+        while let Some(piece) = pieces(text).next() {
+            text = text.get(piece.len()..).unwrap_or_default();
+            let is_member =
+                piece.len() <= 32 && self.members.split(' ').any(|it| it.as_bytes() == piece);
+            let length = result
+                .last()
+                .filter(|_| is_member)
+                .map_or(0, |before| value_length(*before, text));
+            result.extend(ids.get(piece).map_or(piece, Vec::as_slice));
+            result.extend(text.split_off(..length).unwrap_or_default());
+        }
+        result
+    }
+}
+
+/// Returns how much of `rest` is the value of the name between `before` and it: in JSON, XML or a
+/// form, whose first parameter is never a payload.
+fn value_length(before: u8, rest: &[u8]) -> usize {
+    let until = |end| rest.iter().position(|it| *it == end).unwrap_or(rest.len());
+    match (before, rest) {
+        (b'"', [b'"', after @ ..]) if let [b':', value @ ..] = after.trim_ascii_start() => {
+            let mut values = serde_json::Deserializer::from_slice(value).into_iter::<IgnoredAny>();
+            values.next();
+            rest.len() - value.len() + values.byte_offset()
+        }
+        (b'<', [b'>', ..]) => until(b'<'),
+        (b'&' | b'.', [b'=', ..]) => until(b'&'),
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn payloads(path: &str, header: &str, value: &str) -> Payloads {
+        let request = http::Request::post(path).header(header, value);
+        Payloads::of(&request.body(()).unwrap().into_parts().0)
+    }
+
+    fn signed(path: &str, service: &str) -> Payloads {
+        let credential = format!("Credential=a/b/c/{service}/aws4_request");
+        payloads(path, "authorization", &credential)
+    }
+
+    #[test]
+    fn an_id_is_translated_beside_a_payload_but_not_in_it() {
+        let ids = Ids::from([(b"old".to_vec(), b"new".to_vec())]);
+        for (service, text) in [
+            ("sqs", r#"{"MessageBody" : "old \" old", "QueueUrl": "ID"}"#),
+            (
+                "sqs",
+                r#"{"A": "Body", "B": "ID", "MessageAttributes": {"old": {}}}"#,
+            ),
+            (
+                "sqs",
+                "A=ID&Entry.1.MessageBody=old+old&B=ID&MessageBody=old",
+            ),
+            ("sqs", "<Body>old</Body><MessageId>ID</MessageId>"),
+            (
+                "dynamodb",
+                r#"{"Item": {"old": {"L": [{"S": "old"}]}}, "A": "ID"}"#,
+            ),
+            ("ec2", r#"{"Body": "ID"}"#),
+        ] {
+            let found = signed("/", service).translated(text.replace("ID", "old").as_bytes(), &ids);
+            assert_eq!(String::from_utf8(found).unwrap(), text.replace("ID", "new"));
+        }
+    }
+
+    #[test]
+    fn an_unsigned_request_that_names_an_api_is_not_an_upload() {
+        assert!(!payloads("/", "x-amz-target", "Cognito.InitiateAuth").fills_request);
+        assert!(payloads("/bucket/key", "host", "localhost").fills_request);
+        assert!(signed("/2015-03-31/functions/a/invocations", "lambda").fills_request);
+        assert!(!signed("/bucket?delete", "s3").fills_request);
+    }
+}
