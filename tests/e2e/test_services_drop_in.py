@@ -310,6 +310,35 @@ def test_a_record_does_not_outlive_its_resource(cloud, kind):
     assert "plain" in str(it.read())
 
 
+@pytest.mark.parametrize("kind", [Bucket, Table, Queue, Secret, Parameter])
+def test_what_the_emulator_has_written_itself_obeys_its_key_and_its_reader(cloud, kind):
+    reader, other = (cloud.role(cloud.root)["Arn"] for _ in range(2))
+    # The root cannot use it, and so cannot give the data a data key afterwards.
+    key = cloud.kms.create_key(
+        Policy=policy(allow(cloud.root, "Disable*", "Put*"), allow(reader, "Decrypt")),
+    )["KeyMetadata"]["Arn"]
+    name, before = unique(), cloud.unchecked()
+    kind(cloud.direct, name).create(key)
+    kind(cloud.direct, name).write("secret")
+    allowed, denied = (kind(assume(cloud.caller, it), name) for it in (reader, other))
+    assert "secret" in str(allowed.read())
+    with pytest.raises(ClientError, match="AccessDenied"):
+        denied.read()
+    cloud.kms.disable_key(KeyId=key)
+    with pytest.raises(ClientError, match=r"(?i)disabled|DecryptionFailure"):
+        allowed.read()
+    assert cloud.unchecked() == before
+
+
+# MiniStack demands a key.
+@pytest.mark.parametrize("emulator", [pytest.param("moto", marks=pytest.mark.slow)], indirect=True)
+def test_an_object_that_the_emulator_has_written_under_the_aws_managed_key_is_read(cloud):
+    bucket = Bucket(cloud.caller, unique())
+    bucket.create("")
+    cloud.direct("s3").put_object(Bucket=bucket.name, Key="a", Body=b"x", ServerSideEncryption="aws:kms")
+    assert bucket.read() == "x"
+
+
 FUNCTION = """
 import boto3
 def handler(event, context):
@@ -411,7 +440,9 @@ def test_strict_mode_refuses_a_read_and_the_emulator_ends_with_the_cluster(binar
     with started("ministack", tmp_path, "--strict") as cloud:
         bucket = Bucket(cloud.caller, unique())
         bucket.create("")
-        cloud.direct("s3").put_object(Bucket=bucket.name, Key="a", Body=b"x", **sse(cloud.key()))
+        # Meridian cannot check a key that only the emulator has.
+        theirs = cloud.direct("kms").create_key()["KeyMetadata"]["Arn"]
+        cloud.direct("s3").put_object(Bucket=bucket.name, Key="a", Body=b"x", **sse(theirs))
         with fails("MeridianUncheckedRead", "--strict", 403):
             bucket.read()
         cloud.cluster.down()

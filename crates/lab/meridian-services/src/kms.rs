@@ -12,15 +12,27 @@ use crate::{
     headers::HeadersExt,
     json::JsonExt,
     protocol::new_uuid,
+    settings::if_checkable,
 };
 
 /// A KMS ciphertext, with everything that is needed to decrypt it.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct DataKey {
     pub(crate) key_arn: String,
-    /// In base64.
+    /// In base64. Empty if [unknown](Self::unknown).
     pub(crate) ciphertext: String,
     pub(crate) encryption_context: Value,
+}
+
+impl DataKey {
+    /// Stands for the data key of something that the emulator has written itself under `key`.
+    pub(crate) fn unknown(key: &str, encryption_context: Value) -> Self {
+        Self {
+            key_arn: key.to_owned(),
+            ciphertext: String::new(),
+            encryption_context,
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -205,6 +217,9 @@ impl Kms<'_> {
 
     /// Decrypts `data_key` unless this caller has done so in the last `ttl_ms`.
     pub(crate) async fn decrypt_cached(&self, data_key: &DataKey, ttl_ms: u64) -> Result<()> {
+        if data_key.ciphertext.is_empty() {
+            return self.check_decrypt(data_key).await;
+        }
         let decrypt = async { self.decrypt(data_key).await.map(drop) };
         self.context
             .cached(
@@ -213,6 +228,27 @@ impl Kms<'_> {
                 decrypt,
             )
             .await
+    }
+
+    /// Fails as Decrypt would because of the key's state or the caller's permissions.
+    pub(crate) async fn check_decrypt(&self, data_key: &DataKey) -> Result<()> {
+        let input = json!({
+            "KeyId": data_key.key_arn,
+            "EncryptionContext": data_key.encryption_context,
+            "DryRun": true,
+            "DryRunModifiers": ["IGNORE_CIPHERTEXT"],
+        });
+        let context = self.context;
+        match self.call("Decrypt", input).await {
+            Err(Error::Kms(error)) if error.code == "DryRunOperationException" => Ok(()),
+            result => match if_checkable(context, &data_key.key_arn, result).await? {
+                Some(_) => Ok(()),
+                None => context.front.unchecked_read(&format!(
+                    "{}:a read under a key that Meridian lacks",
+                    context.service
+                )),
+            },
+        }
     }
 
     fn cache_name(&self, subject: &str, ttl_ms: u64) -> String {

@@ -7,8 +7,9 @@ use serde_json::Value;
 
 use crate::{
     context::Context,
-    error::{Error, KeyProblem, Result, ResultExt},
+    error::{Error, KeyProblem, Result},
     json::JsonExt,
+    shared::keys::is_emulators_own,
 };
 
 /// The prefix of the records with the emulator's settings, as they were last seen.
@@ -94,18 +95,34 @@ pub(crate) fn declared_key(context: &Context, name: &str) -> Result<Option<Strin
         .map(str::to_owned))
 }
 
-/// Judges the late creation of a data key. Returns `None` if the resource cannot be checked. A key
-/// that nobody can use is an error, because it would refuse the request in any case.
-pub(crate) fn adopted<T>(created: Result<T>) -> Result<Option<T>> {
-    match created.split_kms()? {
-        Err(error)
-            if matches!(
-                error.problem(),
-                KeyProblem::Disabled | KeyProblem::InvalidState
-            ) =>
+/// Judges the late creation of a data key under `key`. Returns `None` if the key cannot be checked,
+/// or refuses the creator. A key that nobody can use is an error, because it would refuse the request
+/// in any case.
+pub(crate) async fn adopted<T>(
+    context: &Context,
+    key: Option<&str>,
+    created: Result<T>,
+) -> Result<Option<T>> {
+    match created {
+        Err(Error::Kms(error)) if error.problem() == KeyProblem::Denied => Ok(None),
+        created => if_checkable(context, key.unwrap_or_default(), created).await,
+    }
+}
+
+/// Returns `None` if a call has failed only because the cluster cannot know `key`: a template
+/// computes it, or the emulator has made it for itself.
+pub(crate) async fn if_checkable<T>(
+    context: &Context,
+    key: &str,
+    result: Result<T>,
+) -> Result<Option<T>> {
+    match result {
+        Err(Error::Kms(error))
+            if error.problem() == KeyProblem::NotFound
+                && (key == UNKNOWN_KEY || is_emulators_own(context, key).await?) =>
         {
-            Err(Error::Kms(error))
+            Ok(None)
         }
-        result => Ok(result.ok()),
+        result => result.map(Some),
     }
 }

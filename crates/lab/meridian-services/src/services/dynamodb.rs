@@ -16,6 +16,7 @@ use crate::{
     error::{Error, KeyProblem, KmsError, Result, ResultExt},
     json::JsonExt,
     key_access::{self, Availability, GrantedResource, KeyAccess},
+    kms::DataKey,
     settings::{Settings, adopted},
 };
 
@@ -173,7 +174,8 @@ async fn refresh(context: &Context, arn: &str) -> Result<bool> {
         return key_access::replace(context, arn, None).await.map(|()| true);
     };
     if settings.replaces(context, own_key(context, arn)?.as_deref())? {
-        let Some(table) = adopted(create_table_key(context, arn, settings.key.as_deref()).await)?
+        let key = settings.key.as_deref();
+        let Some(table) = adopted(context, key, create_table_key(context, arn, key).await).await?
         else {
             return Ok(false);
         };
@@ -250,10 +252,7 @@ async fn create_table_key(
     let Some(key) = key else {
         return Ok(None);
     };
-    let pairs = json!({
-        "aws:dynamodb:tableName": arn.rsplit('/').next(),
-        "aws:dynamodb:subscriberId": context.account.to_string(),
-    });
+    let pairs = encryption_context(context, arn);
     let key_arn = context.kms().resolve(key).await?;
     let grant = context
         .kms()
@@ -266,6 +265,13 @@ async fn create_table_key(
         grant,
         access: ACCESS,
     }))
+}
+
+fn encryption_context(context: &Context, arn: &str) -> Value {
+    json!({
+        "aws:dynamodb:tableName": arn.rsplit('/').next(),
+        "aws:dynamodb:subscriberId": context.account.to_string(),
+    })
 }
 
 fn show(context: &Context, table: &GrantedResource, description: &mut Value) {
@@ -302,12 +308,23 @@ async fn access_items(call: &Call) -> Reply {
     for name in names {
         let arn = context.arn("table/", name);
         if !refresh(context, &arn).await? {
-            call.unchecked_read()?;
+            check_named_key(call, &arn).await?;
             continue;
         }
         check_key(context, name).await?;
     }
     call.forward().await
+}
+
+/// Checks the caller of a table that has no data key, because its key refuses the root.
+async fn check_named_key(call: &Call, arn: &str) -> Result<()> {
+    let context = &call.context;
+    let owner = context.in_account(arn_account(arn).unwrap_or(context.account));
+    let Some(key) = settings(&owner, arn).await?.and_then(|it| it.key) else {
+        return call.unchecked_read();
+    };
+    let data_key = DataKey::unknown(&key, encryption_context(&owner, arn));
+    context.kms().check_decrypt(&data_key).await
 }
 
 async fn check_key(context: &Context, name: &str) -> Result<()> {

@@ -180,7 +180,8 @@ async fn refresh(context: &Context, name: &str) -> Result<bool> {
     if settings.replaces(context, own_key(context, name)?.as_deref())? {
         let mut repository = None;
         if let Some(key) = &settings.key {
-            repository = adopted(grant(&context.as_root(), name, key).await)?;
+            let granted = grant(&context.as_root(), name, key).await;
+            repository = adopted(context, Some(key), granted).await?;
             if repository.is_none() {
                 return Ok(false);
             }

@@ -244,9 +244,9 @@ async fn refresh(context: &Context, name: &str) -> Result<bool> {
     };
     let own = own_key(context, name)?;
     if load(context, name, LATEST)?.is_none() || settings.replaces(context, own.as_deref())? {
-        let Some(version) =
-            adopted(encrypt(&context.as_root(), name, settings.key.as_deref(), None).await)?
-        else {
+        let key = settings.key.as_deref();
+        let encrypted = encrypt(&context.as_root(), name, key, None).await;
+        let Some(version) = adopted(context, key, encrypted).await? else {
             return Ok(false);
         };
         replace(

@@ -12,7 +12,7 @@ use crate::{
     full,
     json::JsonExt,
     kms::DataKey,
-    settings::{Settings, adopted},
+    settings::{Settings, if_checkable},
 };
 
 const KEYLESS: [&str; 4] = [
@@ -111,11 +111,12 @@ async fn refresh(context: &Context, arn: &str) -> Result<bool> {
         }
         group.key_arn = None;
         if let Some(key) = &settings.key {
+            // On AWS too, only the service uses the key, so its refusal is that of every read.
             let generated = context
                 .kms_as_service(arn)
                 .generate(key, json!({ "aws:logs:arn": arn }))
                 .await;
-            let Some(data_key) = adopted(generated)? else {
+            let Some(data_key) = if_checkable(context, key, generated).await? else {
                 return Ok(false);
             };
             group.key_arn = Some(data_key.key_arn.clone());

@@ -124,7 +124,7 @@ async fn read(call: &Call, location: &Location) -> Reply {
         return Ok(response);
     }
     let headers = response.headers_mut();
-    if let Some(encryption) = stored_encryption(call, headers)? {
+    if let Some(encryption) = stored_encryption(call, location, headers)? {
         if call.operation == "GetObject" || call.head.headers.contains_key("x-amz-checksum-mode") {
             encryption.decrypt(context).await?;
         }
@@ -144,7 +144,7 @@ async fn read(call: &Call, location: &Location) -> Reply {
 /// Serves a read whose response lacks the object's metadata.
 async fn read_derived(call: &Call, location: &Location) -> Reply {
     if let Some(headers) = location.head(&call.context).await?
-        && let Some(encryption) = stored_encryption(call, &headers)?
+        && let Some(encryption) = stored_encryption(call, location, &headers)?
     {
         encryption.decrypt(&call.context).await?;
         if call.operation == "GetObjectAttributes"
@@ -160,13 +160,14 @@ async fn read_derived(call: &Call, location: &Location) -> Reply {
     call.forward().await
 }
 
-fn stored_encryption(call: &Call, headers: &HeaderMap) -> Result<Option<Encryption>> {
-    let encryption = Encryption::read(headers)?;
-    let declared = declared_key(&call.context, &Location::of(call).bucket)?;
-    let has_key = headers.text(SSE).is_some_and(SseKms::is_algorithm)
-        || declared.is_some_and(|it| it == UNKNOWN_KEY);
-    // Such an object was written past the front, and has no data key.
-    if encryption.is_none() && has_key {
+fn stored_encryption(
+    call: &Call,
+    location: &Location,
+    headers: &HeaderMap,
+) -> Result<Option<Encryption>> {
+    let encryption = Encryption::read(headers)?.or_else(|| Encryption::named(location, headers));
+    let declared = declared_key(&call.context, &location.bucket)?;
+    if encryption.is_none() && declared.is_some_and(|it| it == UNKNOWN_KEY) {
         call.unchecked_read()?;
     }
     Ok(encryption)
@@ -254,7 +255,7 @@ async fn read_copy_source(call: &Call) -> Result<Option<HeaderMap>> {
     else {
         return Ok(None);
     };
-    if let Some(encryption) = stored_encryption(call, response.headers())? {
+    if let Some(encryption) = stored_encryption(call, &source, response.headers())? {
         encryption.decrypt(&context).await?;
     }
     Ok(Some(response.into_parts().0.headers))

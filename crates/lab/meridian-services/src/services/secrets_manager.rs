@@ -87,8 +87,10 @@ pub(super) async fn handle(call: &Call) -> Reply {
 pub(super) async fn check_read(context: &Context, value: &Value) -> Result<()> {
     let [arn, version] = ["ARN", "VersionId"].map(|name| value.text(name));
     let checked = async {
-        Ok(adopt(context, arn, version).await?
-            && decrypt_version(context, arn, version).await?.is_some())
+        match adopt(context, arn, version).await? {
+            true => Ok(decrypt_version(context, arn, version).await?.is_some()),
+            false => check_named_key(context, arn, version).await,
+        }
     };
     match checked.await.map_kms(decryption_error)? {
         true => Ok(()),
@@ -96,6 +98,16 @@ pub(super) async fn check_read(context: &Context, value: &Value) -> Result<()> {
             .front
             .unchecked_read("secretsmanager:GetSecretValue"),
     }
+}
+
+/// Checks the caller of a version that has no data key, because its key refuses the root.
+async fn check_named_key(context: &Context, arn: &str, version: &str) -> Result<bool> {
+    let owner = context.in_account(arn_account(arn).unwrap_or(context.account));
+    let Some(description) = describe(&owner, arn).await.optional()? else {
+        return Ok(false);
+    };
+    let data_key = DataKey::unknown(key_of(&description), encryption_context(arn, version));
+    context.kms().check_decrypt(&data_key).await.map(|()| true)
 }
 
 /// Gives a data key to a version that was written past the front. Returns `false` if that fails.
@@ -114,7 +126,7 @@ async fn adopt(context: &Context, arn: &str, version: &str) -> Result<bool> {
         .kms()
         .generate(key_of(&description), encryption_context(arn, version))
         .await;
-    match adopted(generated)? {
+    match adopted(&owner, Some(key_of(&description)), generated).await? {
         Some(data_key) => save_version(context, data_key).await.map(|()| true),
         None => Ok(false),
     }

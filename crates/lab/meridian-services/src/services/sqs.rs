@@ -20,6 +20,8 @@ use crate::{
 };
 
 const MESSAGES: &str = "sqs-message/";
+/// The prefix of the records of the queues that have received messages while they had no key.
+const ONCE_PLAIN: &str = "sqs-plain/";
 const DEFAULT_REUSE_S: u64 = 300;
 const MAX_VISIBILITY_MS: u64 = 12 * 60 * MINUTE_MS;
 const KEYLESS: [&str; 6] = [
@@ -59,6 +61,12 @@ pub(super) async fn handle(call: &Call) -> Reply {
                 ));
             }
             let response = call.exchange().await?;
+            if call.operation == "DeleteQueue" {
+                context
+                    .store()
+                    .remove(&format!("{ONCE_PLAIN}{arn}"))
+                    .await?;
+            }
             // Enabling SSE-SQS replaces the KMS key, but emulators keep both attributes.
             if call.operation == "SetQueueAttributes" && has_own_key {
                 set_key(context, &url, "").await?;
@@ -87,7 +95,7 @@ async fn send(call: &Call, url: &str, arn: &str) -> Reply {
         key: Some(key),
         reuse_ms,
         ..
-    }) = load(context, url, arn).await?
+    }) = load_to_send(context, url, arn).await?
     else {
         return call.forward().await;
     };
@@ -114,6 +122,7 @@ async fn receive(call: &Call, url: &str, arn: &str) -> Reply {
     };
     let declared = declared_key(context, arn.rsplit(':').next().unwrap_or_default())?;
     let has_unknown_key = declared.is_some_and(|it| it == UNKNOWN_KEY);
+    let was_plain = context.store().get(&format!("{ONCE_PLAIN}{arn}"))? == Some(true);
     let response = delivery::receive(call, url, arn, &queue).await?;
     let handles = results(call, response.body(), "ReceiptHandle")?;
     for (id, handle) in results(call, response.body(), "MessageId")?
@@ -127,6 +136,11 @@ async fn receive(call: &Call, url: &str, arn: &str) -> Reply {
                     .kms()
                     .decrypt_cached(&data_key, queue.reuse_ms)
                     .await
+            }
+            // The emulator has written the message itself, unless it is older than the key.
+            None if let Some(key) = queue.key.as_ref().filter(|_| !was_plain) => {
+                let data_key = DataKey::unknown(key, json!({ "aws:sqs:arn": arn }));
+                context.kms().check_decrypt(&data_key).await
             }
             None if queue.key.is_some() || has_unknown_key => call.unchecked_read(),
             None => continue,
@@ -204,6 +218,18 @@ fn attribute(call: &Call, name: &str) -> Result<String> {
     Ok(entry
         .map_or("", |it| call.form.text(&format!("{it}Value")))
         .to_owned())
+}
+
+/// Like [`load`]. A key that the queue gets later does not apply to the message.
+async fn load_to_send(context: &Context, url: &str, arn: &str) -> Result<Option<Queue>> {
+    let queue = load(context, url, arn).await?;
+    if queue.as_ref().is_some_and(|it| it.key.is_none()) {
+        context
+            .store()
+            .put(&format!("{ONCE_PLAIN}{arn}"), &true)
+            .await?;
+    }
+    Ok(queue)
 }
 
 /// Returns `None` if the queue does not exist.

@@ -18,6 +18,7 @@ use crate::{
 use message::Message;
 
 const SECURE: &str = "SecureString";
+const DEFAULT_KEY: &str = "alias/aws/ssm";
 const MAX_ADVANCED_BYTES: usize = 8192;
 const KEYLESS: [&str; 4] = [
     "DeleteParameter",
@@ -86,10 +87,7 @@ async fn put(call: &Call) -> Reply {
             format!("{tier} tier parameters support a maximum value of {limit} characters.");
         return Err(Error::client("ValidationException", message));
     }
-    let key = input
-        .non_empty("KeyId")
-        .unwrap_or("alias/aws/ssm")
-        .to_owned();
+    let key = input.non_empty("KeyId").unwrap_or(DEFAULT_KEY).to_owned();
     let pairs = encryption_context(context, &input);
     let (key_arn, ciphertext) = if is_advanced {
         let (data_key, plaintext) = context.kms().generate_with_plaintext(&key, pairs).await?;
@@ -161,7 +159,11 @@ async fn decrypt(call: &Call, input: &Value, parameter: &mut Value) -> Result<()
     }
     let stored = stored_bytes(parameter);
     if !is_ciphertext(&stored) {
-        return call.unchecked_read();
+        let Some(key) = named_key(context, parameter).await? else {
+            return call.unchecked_read();
+        };
+        let data_key = DataKey::unknown(&key, encryption_context(context, parameter));
+        return context.kms().check_decrypt(&data_key).await;
     }
     let message = Message::parse(&stored);
     let blob = message
@@ -188,6 +190,28 @@ async fn decrypt(call: &Call, input: &Value, parameter: &mut Value) -> Result<()
         String::from_utf8(plaintext).map_err(Error::internal)?,
     );
     Ok(())
+}
+
+/// Returns the key of a version that the emulator has written itself. Only its history has that.
+async fn named_key(context: &Context, parameter: &Value) -> Result<Option<String>> {
+    let mut input = json!({ "Name": parameter.text("Name") });
+    while let Some(page) = context
+        .fetch_json("GetParameterHistory", input.clone())
+        .await
+        .optional()?
+    {
+        let mut versions = page.items("Parameters").iter();
+        if let Some(version) = versions.find(|it| it.get("Version") == parameter.get("Version")) {
+            return Ok(Some(
+                version.non_empty("KeyId").unwrap_or(DEFAULT_KEY).to_owned(),
+            ));
+        }
+        let Some(token) = page.non_empty("NextToken") else {
+            break;
+        };
+        input.set("NextToken", token);
+    }
+    Ok(None)
 }
 
 /// moto describes the whole secret, so only the request says which versions it has returned.

@@ -88,6 +88,15 @@ pub(crate) async fn tagging(call: &Call) -> Reply {
     reply(response.map(|_| body))
 }
 
+/// Returns whether the emulator has this key, and not as a stand-in.
+pub(crate) async fn is_emulators_own(context: &Context, key: &str) -> Result<bool> {
+    let kms = context.for_service("kms");
+    let described = kms.fetch_json("DescribeKey", json!({ "KeyId": key })).await;
+    Ok(described
+        .optional()?
+        .is_some_and(|it| it.member("KeyMetadata").text("Description") != STAND_IN))
+}
+
 async fn repeat(
     context: &Context,
     mut operation: &str,

@@ -142,6 +142,23 @@ impl Encryption {
             .map_err(Error::internal)
     }
 
+    /// Describes an object that the emulator has written itself, and that so has no data key.
+    pub(super) fn named(location: &Location, headers: &HeaderMap) -> Option<Self> {
+        let settings = SseKms::new(
+            headers.text(SSE).filter(|it| SseKms::is_algorithm(it))?,
+            headers.text(SSE_KEY).unwrap_or_default(),
+            headers
+                .text(BUCKET_KEY)
+                .is_some_and(|it| it.eq_ignore_ascii_case("true")),
+        );
+        let pairs = location.encryption_context(json!({}), settings.has_bucket_key);
+        Some(Self {
+            data_key: DataKey::unknown(&settings.key, pairs),
+            algorithm: settings.algorithm,
+            has_bucket_key: settings.has_bucket_key,
+        })
+    }
+
     /// Sets the headers of a request that stores the object.
     pub(super) fn attach(&self, headers: &mut HeaderMap) -> Result<()> {
         self.show(headers)?;

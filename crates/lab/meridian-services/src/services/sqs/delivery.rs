@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 
-use super::{MESSAGES, Queue, load, results};
+use super::{MESSAGES, Queue, load_to_send, results};
 use crate::{
     Call,
     call::Reply,
@@ -188,7 +188,10 @@ async fn attempt(context: &Context, source: &str, arn: &str) -> Result<Option<De
         "http://localhost/{owner}/{}",
         arn.rsplit(':').next().unwrap_or_default()
     );
-    let Some(key) = load(&context, &url, arn).await?.and_then(|queue| queue.key) else {
+    let Some(key) = load_to_send(&context, &url, arn)
+        .await?
+        .and_then(|queue| queue.key)
+    else {
         return Ok(None);
     };
     let kms = context.kms_as_sender(source);
