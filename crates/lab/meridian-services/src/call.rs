@@ -276,6 +276,12 @@ impl Call {
             .or(self.form.non_empty("Action"));
         self.operation = named.unwrap_or(self.head.method.as_str()).to_owned();
         crate::shared::adoption::catch_up(&self.context).await;
+        // A service works while the identity home is down. The next request tries again.
+        if !services::ignores_iam(self.service())
+            && let Err(error) = crate::shared::adoption::copy_iam(&self.context).await
+        {
+            tracing::warn!(%error, "cannot copy IAM to the emulator");
+        }
         services::route(self).await
     }
 

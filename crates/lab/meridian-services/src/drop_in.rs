@@ -323,9 +323,9 @@ impl Context {
     }
 }
 
-/// The host does not count, because it does not for moto.
-pub(crate) fn is_reset(call: &Call) -> bool {
-    call.head.method == Method::POST && RESET_PATHS.contains(&call.head.uri.path())
+/// Returns whether a request is for an emulator's reset route. As for moto, the host does not count.
+pub fn is_reset(head: &Parts) -> bool {
+    head.method == Method::POST && RESET_PATHS.contains(&head.uri.path())
 }
 
 pub(crate) async fn reset(call: &Call) -> Reply {

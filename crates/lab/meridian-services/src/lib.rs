@@ -36,7 +36,7 @@ mod xml;
 
 pub use call::Call;
 pub use destination::{Destination, HostKind, OWN_SERVICES};
-pub use drop_in::{ADMINISTRATOR, ADMINISTRATOR_ID, Peer, default_account};
+pub use drop_in::{ADMINISTRATOR, ADMINISTRATOR_ID, Peer, default_account, is_reset};
 pub use emulator_url::EmulatorUrl;
 pub use error::Error;
 pub use front::{Cluster, Front, FrontSettings, ServicesReport, is_signature_check};

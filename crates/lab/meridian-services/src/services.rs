@@ -85,6 +85,12 @@ pub(crate) fn reads_bodies(service: &str) -> bool {
         || ["cloudformation", "sns", "tagging"].contains(&service)
 }
 
+/// Returns whether the emulator serves `service` without looking up a role.
+pub(crate) fn ignores_iam(service: &str) -> bool {
+    service == "unsigned"
+        || SIGNING_NAMES.contains(&service) && !["ec2", "lambda"].contains(&service)
+}
+
 /// Identifies the operation of a request to a REST API.
 pub(crate) async fn route(call: &mut Call) -> Result<()> {
     match call.service() {
@@ -99,7 +105,7 @@ pub(crate) async fn route(call: &mut Call) -> Result<()> {
 
 pub(crate) async fn handle(call: &Call) -> Reply {
     let reply = match call.service() {
-        _ if drop_in::is_reset(call) => drop_in::reset(call).boxed(),
+        _ if drop_in::is_reset(&call.head) => drop_in::reset(call).boxed(),
         "dynamodb" => dynamodb::handle(call).boxed(),
         "ec2" => ebs::handle(call).boxed(),
         "ecr" => ecr::handle(call).boxed(),

@@ -5,6 +5,7 @@
 pub(crate) mod access_keys;
 pub(crate) mod adoption;
 mod iam;
+mod iam_copy;
 mod inventory;
 pub(crate) mod keys;
 mod stacks;

@@ -9,6 +9,7 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::timeout;
 
 use super::{
+    iam_copy,
     inventory::{self, Entry, Inventory},
     is_read,
     stacks::{self, Declarations},
@@ -33,6 +34,8 @@ pub(crate) struct Adoption {
     /// Where `--drop-in` has adopted what the emulator had at the start.
     visited: BTreeSet<Place>,
     started_empty: bool,
+    /// The accounts whose IAM the emulator has received since it was last emptied.
+    copied: BTreeSet<AccountId>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -100,6 +103,25 @@ pub(crate) async fn catch_up(context: &Context) {
     }
 }
 
+/// Runs before each request for which the emulator may consult its IAM. The cluster's accounts
+/// cannot be listed, so each is copied at its first use.
+pub(crate) async fn copy_iam(context: &Context) -> Result<()> {
+    let mut state = context.front.adoption.lock().await;
+    if !state.copied.contains(&context.account) {
+        let iam = context.for_service("iam");
+        let copied = timeout(TIMEOUT, Box::pin(iam_copy::rebuild(&iam, None))).await;
+        copied.map_err(Error::internal)??;
+        state.copied.insert(context.account);
+    }
+    Ok(())
+}
+
+/// Adopts what was created on the emulator's own port.
+pub(super) async fn adopt_additions(context: &Context) {
+    let _state = context.front.adoption.lock().await;
+    adopt_or_count(context, Scope::Additions).await;
+}
+
 /// Returns `false` if there may be more to adopt later.
 async fn adopt_or_count(context: &Context, scope: Scope) -> bool {
     let adopted = timeout(TIMEOUT, Box::pin(adopt(context, scope))).await;
@@ -148,6 +170,11 @@ async fn adopt(context: &Context, mut scope: Scope) -> Result<bool> {
         .put(&format!("{of_account}{region}"), &declared.iam)
         .await?;
     let mut entities = inventory::of_iam(&iam).await?;
+    for (name, entry) in &declared.iam {
+        if !entities.contains_key(name) {
+            iam_copy::note_difference(&iam, &entry.create).await?;
+        }
+    }
     entities.extend(
         context
             .store()
@@ -196,6 +223,9 @@ async fn apply(context: &Context, record: &str, now: Inventory, scope: Scope) ->
         let is_stuck = refused.len() == due.len();
         if is_stuck && is_lenient {
             for ((entry, _), error) in refused.drain(..) {
+                if context.service == "iam" {
+                    iam_copy::note_difference(context, &entry.create).await?;
+                }
                 context
                     .front
                     .note_unshared(&format!("{}:{}", context.service, entry.create), &error);

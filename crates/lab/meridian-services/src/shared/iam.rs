@@ -1,15 +1,19 @@
 //! Sends IAM changes to both the cluster and the emulator.
 //!
-//! Under `--drop-in` the client gets the emulator's response. Otherwise it gets the cluster's,
-//! unless the cluster lacks the action or an AWS managed policy.
+//! Under `--drop-in` the client gets the emulator's response, while its copy of IAM is exact.
+//! Otherwise it gets the cluster's, unless the cluster lacks the action or an AWS managed policy.
 
 use bytes::Bytes;
 use http::{Request, Response};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-use super::{IDS, Relay, access_keys, in_time, inventory, is_read, refusal, trust, with_body};
+use super::{
+    IDS, Relay, access_keys, adoption, iam_copy, in_time, inventory, is_read, refusal, trust,
+    with_body,
+};
 use crate::{
+    ADMINISTRATOR_ID,
     context::{Caller, Context, api_version, arn_account},
     error::{Error, Result, ResultExt},
     form::Form,
@@ -21,7 +25,7 @@ use crate::{
 };
 
 const SAML_LOGIN: &str = "AssumeRoleWithSAML";
-const AWS_POLICY: &str = "::aws:policy/";
+pub(super) const AWS_POLICY: &str = "::aws:policy/";
 /// The path of the cluster's copies of the AWS managed policies that it lacks.
 const COPIES: &str = "/aws-managed-copy/";
 const POLICY_PARAMETERS: [&str; 2] = ["PolicyArn", "PermissionsBoundary"];
@@ -43,20 +47,32 @@ pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
     };
     let mut form = Form::default();
     form.add_encoded(&relay.body);
+    let mut whole = form.clone();
+    whole.add_encoded(relay.head.uri.query().unwrap_or_default().as_bytes());
+    let is_iam = context.service == "iam";
+    // If the copy cannot be made, the cluster serves the request or gives the reason.
+    let is_copied = is_iam && in_time(adoption::copy_iam(context)).await.is_ok();
+    // The emulator's EC2 needs them, and KMS does not.
+    let action = whole.text("Action");
+    if is_iam && action.contains("InstanceProfile") && !EMPTY_LISTS.contains(&action) {
+        return emulator_only(context, &whole).await;
+    }
+    let may_ask_emulator = is_iam && relay.front.is_drop_in() && !is_about_caller(relay, &form);
     let prefers_emulator =
-        context.service == "iam" && relay.front.is_drop_in() && !is_about_caller(relay, &form);
+        may_ask_emulator && is_copied && iam_copy::is_exact_for(context, action)?;
     // The cluster authorizes every caller but the administrator.
     if prefers_emulator && relay.is_by_administrator() {
-        form.add_encoded(relay.head.uri.query().unwrap_or_default().as_bytes());
-        return match emulator_first(context, &form).await {
-            // The cluster outlasts a restart of the emulator, and its snapshot a reset.
-            Err(Error::Emulator(theirs)) if theirs.status() == 404 => {
-                let ours = send_to_cluster(relay, context, &form).await?;
-                Ok(if ours.status().is_success() {
-                    ours
-                } else {
-                    *theirs
-                })
+        return match emulator_first(context, &whole).await {
+            // The emulator may lack the action, or an AWS managed policy.
+            Err(Error::Emulator(theirs)) if theirs.status() == 404 || is_unimplemented(&theirs) => {
+                let ours = send_to_cluster(relay, context, &whole).await?;
+                if !ours.status().is_success() {
+                    return Ok(*theirs);
+                }
+                if is_change(context, &whole) {
+                    iam_copy::note_difference(context, action).await?;
+                }
+                Ok(ours)
             }
             result => result,
         };
@@ -83,12 +99,27 @@ pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
             .any(|it| form.text(it).contains(AWS_POLICY));
     match refusal(&ours).as_ref().map(|it| it.code.as_str()) {
         Some("InvalidAction") => return emulator_only(context, &form).await,
-        Some("NoSuchEntity") if prefers_emulator || names_aws_policy => {
+        // A stack's access keys are the emulator's.
+        Some("NoSuchEntity")
+            if prefers_emulator
+                || names_aws_policy
+                || may_ask_emulator
+                    && action.contains("AccessKey")
+                    && action != "CreateAccessKey" =>
+        {
+            return emulator_first(context, &form).await;
+        }
+        Some("MalformedPolicyDocument")
+            if may_ask_emulator
+                && relay.is_by_administrator()
+                && trust::member(action).is_some() =>
+        {
             return emulator_first(context, &form).await;
         }
         None if is_change(context, &form) => {
             if let Err(error) = in_time(repeat_in_emulator(context, &form, ours.body())).await {
-                relay.front.note_unshared(&format!("iam:{action}"), &error);
+                tracing::info!(action, %error, "the emulator's copy of IAM lacks a change");
+                iam_copy::note_difference(context, action).await?;
             }
         }
         None if prefers_emulator || EMPTY_LISTS.contains(&action) => {
@@ -147,7 +178,7 @@ async fn is_deletion_in_use(context: &Context, form: &Form) -> Result<bool> {
         (name, form.text(name)),
     ]);
     // The query fails if there is no such entity. If it fails for another reason and the emulator
-    // then refuses the deletion, that counts as a change that was not shared.
+    // then refuses the deletion, its copy is no longer exact.
     let Ok(response) = in_time(forward(context, &query)).await else {
         return Ok(false);
     };
@@ -183,31 +214,90 @@ async fn send_to_cluster(
     if ours.status().is_success() && is_change(context, form) {
         context.note_iam_change().await;
     }
-    let copies = format!("::{}:policy{COPIES}", context.account);
-    let body = String::from_utf8_lossy(ours.body()).replace(&copies, AWS_POLICY);
+    let body = shown(context, form.text("Action"), ours.body())?;
     Ok(with_body(ours, body))
+}
+
+/// Removes the front's own entities from a response of the cluster.
+pub(super) fn shown(context: &Context, action: &str, body: &[u8]) -> Result<String> {
+    let copies = format!("::{}:policy{COPIES}", context.account);
+    let body = String::from_utf8_lossy(body).replace(&copies, AWS_POLICY);
+    if !["GetAccountAuthorizationDetails", "ListUsers"].contains(&action) {
+        return Ok(body);
+    }
+    let mut document = Element::parse(body.as_bytes())?;
+    for name in ["UserDetailList", "Users"] {
+        for list in document.find_all_mut(name) {
+            // The users that mark the end of a replication are named by their ids.
+            list.children.retain(|user| {
+                let id = user.text("UserId");
+                !id.starts_with(ADMINISTRATOR_ID) && id != user.text("UserName")
+            });
+        }
+    }
+    Ok(document.to_string())
 }
 
 async fn emulator_first(context: &Context, form: &Form) -> Result<Response<Bytes>> {
     let theirs = forward(context, form).await?;
-    if is_change(context, form) {
-        match repeat_in_cluster(context, form, theirs.body())
-            .await
-            .split_kms()?
-        {
-            Ok(Some(body)) => return Ok(with_body(theirs, body)),
-            Ok(None) => {}
-            Err(error) if error.code == "InvalidAction" => {}
-            // The older entity would otherwise keep its permissions unnoticed.
-            Err(error) if error.code == "EntityAlreadyExists" => {
-                return Err(Error::api(409, &error.code, &error.message));
+    if !is_change(context, form) {
+        return Ok(theirs);
+    }
+    let action = form.text("Action");
+    let is_absent = |it: &Result<_>| matches!(it, Err(Error::Kms(it)) if it.code == "NoSuchEntity");
+    let mut repeated = repeat_in_cluster(context, form, theirs.body()).await;
+    // The cluster enforces nothing about what it lacks, such as a stack's access key.
+    let is_removal = ["Delete", "Detach", "Remove", "Untag", "UpdateAccessKey"]
+        .iter()
+        .any(|verb| action.starts_with(verb));
+    if is_absent(&repeated) && is_removal {
+        return Ok(theirs);
+    } else if is_absent(&repeated) && iam_copy::is_exact_for(context, action)? {
+        adoption::adopt_additions(context).await;
+        repeated = repeat_in_cluster(context, form, theirs.body()).await;
+    }
+    match repeated {
+        Ok(body) => {
+            note_dropped_boundary(context, form, theirs.body()).await?;
+            Ok(match body {
+                Some(body) => with_body(theirs, body),
+                None => theirs,
+            })
+        }
+        Err(Error::Kms(error)) if error.code == "InvalidAction" => Ok(theirs),
+        Err(error) => {
+            iam_copy::note_difference(context, action).await?;
+            if let Err(error) = in_time(iam_copy::rebuild(context, Some(form))).await {
+                tracing::warn!(action, %error, "cannot undo a refused change in the emulator");
             }
-            Err(error) => context
-                .front
-                .note_unshared(&format!("iam:{}", form.text("Action")), &Error::Kms(error)),
+            Err::<_, Error>(error)
+                .map_kms(|it| Error::api(status_of(&it.code), &it.code, &it.message))
         }
     }
-    Ok(theirs)
+}
+
+/// moto ignores the boundary of a new user.
+async fn note_dropped_boundary(context: &Context, form: &Form, theirs: &[u8]) -> Result<()> {
+    let action = form.text("Action");
+    let is_dropped = action.starts_with("Create")
+        && form.has("PermissionsBoundary")
+        && Element::parse(theirs)?
+            .find_all("PermissionsBoundary")
+            .is_empty();
+    match is_dropped {
+        true => iam_copy::note_difference(context, action).await,
+        false => Ok(()),
+    }
+}
+
+/// [IAM:model]
+fn status_of(code: &str) -> u16 {
+    match code {
+        "AccessDenied" => 403,
+        "NoSuchEntity" => 404,
+        "DeleteConflict" | "EntityAlreadyExists" | "LimitExceeded" => 409,
+        _ => 400,
+    }
 }
 
 fn is_change(context: &Context, form: &Form) -> bool {
@@ -261,13 +351,7 @@ async fn repeat_in_emulator(context: &Context, form: &Form, ours: &[u8]) -> Resu
                 .await
                 .map(drop)
         }
-        // A reset of the cluster alone leaves the emulator's entities in place.
-        Err(Error::Emulator(response))
-            if response.status() == 409 && form.text("Action").starts_with("Create") =>
-        {
-            Ok(())
-        }
-        result => result.map(drop),
+        theirs => note_dropped_boundary(context, form, theirs?.body()).await,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Lists the emulator's IAM entities and keys, as the requests that would create and delete them.
+//! Lists IAM entities and keys, as the requests that would create and delete them.
 
 use kms_client::KeyMetadata;
 use kms_types::percent;
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-use super::{access_keys, keys::STAND_IN};
+use super::{access_keys, iam, keys::STAND_IN};
 use crate::{
     context::Context,
     error::{Error, Result, ResultExt},
@@ -47,17 +47,7 @@ pub(super) async fn of_iam(context: &Context) -> Result<Inventory> {
     for page in pages(context, "ListPolicies", &[("Scope", "Local")], "Marker").await? {
         for policy in page.items("ListPoliciesResult/Policies") {
             let arn = policy.text("Arn");
-            let input = json!({
-                "PolicyArn": arn,
-                "PolicyName": policy.text("PolicyName"),
-                "Path": path(policy),
-                "PolicyDocument": policy_document(context, arn).await?,
-                "SetAsDefault": "true",
-            });
-            all.insert(
-                format!("1 {arn}"),
-                Entry::new("Policy", ["Create_", "Create_Version", "Delete_"], input),
-            );
+            add_policy(&mut all, policy, &policy_document(context, arn).await?);
         }
     }
     for kind in ["Group", "Role", "User"] {
@@ -86,6 +76,50 @@ pub(super) async fn of_iam(context: &Context) -> Result<Inventory> {
         }
     }
     Ok(all)
+}
+
+/// Lists the cluster's IAM as clients see it.
+pub(super) async fn of_cluster(context: &Context) -> Result<Inventory> {
+    const ACTION: &str = "GetAccountAuthorizationDetails";
+    let mut all = Inventory::new();
+    let mut input = json!({});
+    loop {
+        let page = context.call_as_root(ACTION, &input).await?;
+        let page = Element::parse(iam::shown(context, ACTION, &page)?.as_bytes())?;
+        let list = |name: &str| page.items(&format!("{ACTION}Result/{name}"));
+        for kind in ["Group", "Role", "User"] {
+            for entity in list(&format!("{kind}DetailList")) {
+                add_entity(&mut all, kind, entity);
+            }
+        }
+        for policy in list("Policies") {
+            let mut versions = policy.items("PolicyVersionList").iter();
+            let default = versions.find(|it| it.text("IsDefaultVersion") == "true");
+            if let Some(version) = default.filter(|_| !policy.text("Arn").contains(iam::AWS_POLICY))
+            {
+                add_policy(&mut all, policy, &decoded(version.text("Document")));
+            }
+        }
+        match page.find_text("Marker") {
+            "" => return Ok(all),
+            marker => input.set("Marker", marker),
+        }
+    }
+}
+
+fn add_policy(all: &mut Inventory, policy: &Element, document: &str) {
+    let arn = policy.text("Arn");
+    let input = json!({
+        "PolicyArn": arn,
+        "PolicyName": policy.text("PolicyName"),
+        "Path": path(policy),
+        "PolicyDocument": document,
+        "SetAsDefault": "true",
+    });
+    all.insert(
+        format!("1 {arn}"),
+        Entry::new("Policy", ["Create_", "Create_Version", "Delete_"], input),
+    );
 }
 
 /// Returns the roles in the form of GetAccountAuthorizationDetails.

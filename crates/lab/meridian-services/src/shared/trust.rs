@@ -19,12 +19,19 @@ const MAX_PRINCIPALS: usize = 100;
 /// A type, such as `AWS`, and a name.
 type Principal = (String, String);
 
+/// Returns the parameter that holds a trust policy, if the action has one.
+pub(super) fn member(action: &str) -> Option<&'static str> {
+    match action {
+        "CreateRole" => Some("AssumeRolePolicyDocument"),
+        "UpdateAssumeRolePolicy" => Some("PolicyDocument"),
+        _ => None,
+    }
+}
+
 /// Like [`Context::change_iam`], but does not fail because of a trust policy.
 pub(super) async fn change_iam(context: &Context, action: &str, mut input: Value) -> Result<Bytes> {
-    let member = match action {
-        "CreateRole" => "AssumeRolePolicyDocument",
-        "UpdateAssumeRolePolicy" => "PolicyDocument",
-        _ => return context.change_iam(action, input).await,
+    let Some(member) = member(action) else {
+        return context.change_iam(action, input).await;
     };
     let refusal = match context.change_iam(action, input.clone()).await {
         Err(Error::Kms(error)) if error.code == "MalformedPolicyDocument" => Error::Kms(error),
