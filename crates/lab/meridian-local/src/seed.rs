@@ -6,6 +6,7 @@ mod local_kms;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use kms_client::KmsClient;
+use kms_config::policy_document;
 use kms_os::{
     error::damaged,
     file::{private_dir, read_text_file, replace_private},
@@ -84,6 +85,8 @@ pub struct SeedKey {
     /// Whether automatic rotation is enabled.
     #[serde(skip)]
     rotates: bool,
+    #[serde(skip)]
+    is_disabled: bool,
 }
 
 impl Seed {
@@ -115,6 +118,9 @@ impl Seed {
             path: path.to_owned(),
             text: Vec::from_iter([reason].into_iter().chain(odd_space.clone())).join("; "),
         })?;
+        for policy in seed.keys.iter_mut().filter_map(|it| it.policy.as_mut()) {
+            *policy = policy_document(policy);
+        }
         if seed.keys.is_empty() {
             seed.warnings.push("the file has no keys".to_owned());
         }
@@ -224,10 +230,16 @@ impl SeedKey {
         };
         let id = metadata.key_id.as_str();
         let state = metadata.key_state.as_str();
-        // The record comes last, so without it an earlier start was cut short before the import.
-        let is_new = is_new || state == "PendingImport" && !record_path(dir, &region, id).exists();
+        // The record comes last, so without it an earlier start was cut short.
+        let is_unfinished = state == "PendingImport" || self.is_disabled && state == "Enabled";
+        let is_new = is_new || is_unfinished && !record_path(dir, &region, id).exists();
         if is_new {
             self.complete(&kms, id).await.map_err(failed)?;
+        }
+        if is_new && self.is_disabled {
+            kms.call("DisableKey", json!({ "KeyId": id }))
+                .await
+                .map_err(failed)?;
         }
         self.compare_with_record(dir, &region, id, is_new)?;
         if state.ends_with("Deletion") {
@@ -341,6 +353,7 @@ impl SeedKey {
             |value: Value| hex::encode(kms_crypto::sha256(&[value.to_string().as_bytes()]));
         // Only if set, because the records of earlier releases lack them.
         let flags = [
+            ("Enabled", self.is_disabled),
             ("Origin", self.is_external),
             ("NextKeyRotation", self.rotates),
         ];

@@ -1,16 +1,18 @@
-//! Finds what a seed file has that takes no effect, although its author meant it to.
+//! Finds what a seed file has that would take no effect, although its author meant it to.
 
 use kms_config::yaml::items;
 use serde_json::Value;
-use std::collections::BTreeSet;
 
 const FILE_FIELDS: [&str; 3] = ["keys", "aliases", "version"];
 const ALIAS_FIELDS: [&str; 2] = ["aliasname", "targetkeyid"];
-const KEY_FIELDS: [&str; 10] = [
+const KEY_FIELDS: [&str; 13] = [
     "metadata",
     "material",
     "keyid",
     "keyspec",
+    "customermasterkeyspec",
+    "enabled",
+    "keystate",
     "keyusage",
     "origin",
     "description",
@@ -20,23 +22,23 @@ const KEY_FIELDS: [&str; 10] = [
 ];
 /// Anything longer may be key material.
 const MAX_NAME_BYTES: usize = 40;
-const MAX_WARNINGS: usize = 20;
 
-/// Returns a warning for each name of a field that a seed of local-kms does not have at its place.
-pub(super) fn fields<'a>(
+/// Returns the first field that a seed of local-kms does not have at its place. As in Compose files,
+/// names that begin with `x-` are free, for anchors.
+pub(super) fn field<'a>(
     source: &str,
     document: &'a Value,
     keys: impl Iterator<Item = &'a Value>,
-) -> Vec<String> {
+) -> Option<String> {
     let aliases = document.get("aliases").map(items).unwrap_or_default();
     let key_parts = keys.flat_map(|key| [Some(key), key.get("metadata"), key.get("material")]);
     let places = [(document, &FILE_FIELDS[..])]
         .into_iter()
         .chain(aliases.iter().map(|it| (it, &ALIAS_FIELDS[..])))
         .chain(key_parts.flatten().map(|it| (it, &KEY_FIELDS[..])));
-    let unknown = places.flat_map(|(value, known)| {
+    let mut unknown = places.flat_map(|(value, known)| {
         let names = value.as_object().into_iter().flat_map(|it| it.keys());
-        names.filter(|name| !known.contains(&name.as_str()))
+        names.filter(|name| !known.contains(&name.as_str()) && !name.starts_with("x-"))
     });
     // The parser has turned the names into lower case.
     let lower = source.to_ascii_lowercase();
@@ -49,20 +51,12 @@ pub(super) fn fields<'a>(
             .unwrap_or(name)
             .to_owned()
     };
-    let unknown = BTreeSet::from_iter(unknown).into_iter().take(MAX_WARNINGS);
     unknown
-        .map(|name| {
-            let shown = if name.len() > MAX_NAME_BYTES {
-                "...".to_owned()
-            } else {
-                spelling(name)
-            };
-            format!(
-                "the field `{}` is ignored; check its name and its indentation",
-                shown.escape_debug()
-            )
+        .next()
+        .map(|name| match name.len() > MAX_NAME_BYTES {
+            true => "...".to_owned(),
+            false => spelling(name).escape_debug().to_string(),
         })
-        .collect()
 }
 
 /// Names the first character that looks like a space or like nothing, as text from a web page has.

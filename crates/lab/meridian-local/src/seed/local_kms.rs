@@ -1,4 +1,4 @@
-//! Translates a seed file of local-kms. Unknown fields give a warning.
+//! Translates a seed file of local-kms. What cannot be obeyed is an error.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use kms_config::yaml::{self, Dialect, YamlError, items};
@@ -34,6 +34,10 @@ pub(super) enum LocalKmsError {
          KeyId in this file"
     )]
     Alias(usize),
+    #[error(
+        "the field `{0}` would have no effect; correct its name or its indentation, or remove it"
+    )]
+    Field(String),
 }
 
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -64,6 +68,8 @@ pub(super) enum KeyProblem {
     Origin,
     #[error("only AES keys of the origin AWS_KMS rotate automatically; remove NextKeyRotation")]
     Rotation,
+    #[error("Enabled must be true or false, and KeyState must be Enabled or Disabled to match it")]
+    State,
 }
 
 pub(super) fn is_yaml(path: &Path, text: &str) -> bool {
@@ -75,15 +81,13 @@ pub(super) fn is_yaml(path: &Path, text: &str) -> bool {
     matches!(extension.to_str(), Some("yaml" | "yml" | "json")) || text.lines().any(begins_keys)
 }
 
-/// With `is_lenient`, an id may be any word, and what local-kms would pass over gives a warning.
+/// With `is_lenient`, an id may be any word.
 pub(super) fn parse(source: &str, is_lenient: bool) -> Result<Seed, LocalKmsError> {
     let document = yaml::parse(source, Dialect::Seed)?;
     let entries = entries(&document).ok_or(LocalKmsError::Layout)?;
-    let mut warnings = ignored::fields(source, &document, entries.iter().map(|it| it.1));
-    let mut pass_over = |error: LocalKmsError| {
-        warnings.push(format!("one entry is ignored: {error}"));
-        is_lenient.then_some(()).ok_or(error)
-    };
+    if let Some(name) = ignored::field(source, &document, entries.iter().map(|it| it.1)) {
+        return Err(LocalKmsError::Field(name));
+    }
     let parse_id = |name: &str| match is_lenient && !name.is_empty() {
         true => Some(fixed_id(name)),
         false => name.to_lowercase().parse().ok(),
@@ -95,7 +99,7 @@ pub(super) fn parse(source: &str, is_lenient: bool) -> Result<Seed, LocalKmsErro
         let id = parse_id(name).ok_or_else(|| refused(KeyProblem::Id))?;
         let key = key(id, family, entry).map_err(refused)?;
         match keys.iter().any(|it| it.id == key.id) {
-            true => pass_over(refused(KeyProblem::Repeated))?,
+            true => return Err(refused(KeyProblem::Repeated)),
             false => keys.push(key),
         }
     }
@@ -106,13 +110,13 @@ pub(super) fn parse(source: &str, is_lenient: bool) -> Result<Seed, LocalKmsErro
         let name = text(alias, "aliasname").filter(|it| it.parse::<AliasName>().is_ok());
         match keys.iter_mut().find(|it| it.id == target).zip(name) {
             Some((key, name)) => key.aliases.push(name.to_owned()),
-            None => pass_over(LocalKmsError::Alias(number))?,
+            None => return Err(LocalKmsError::Alias(number)),
         }
     }
     Ok(Seed {
         keys,
         is_local_kms: true,
-        warnings,
+        ..Seed::default()
     })
 }
 
@@ -137,7 +141,7 @@ fn entries(document: &Value) -> Option<Vec<(&'static str, &Value)>> {
 fn key(id: KeyId, family: &str, entry: &Value) -> Result<SeedKey, KeyProblem> {
     let constant = |name| text(entry, name).map(str::to_uppercase);
     let pem = text(entry, "privatekeypem");
-    let named = constant("keyspec");
+    let named = constant("keyspec").or(constant("customermasterkeyspec"));
     let family = match (family, &named, pem) {
         ("", None, None) => "SYMMETRIC",
         _ => family,
@@ -187,7 +191,16 @@ fn key(id: KeyId, family: &str, entry: &Value) -> Result<SeedKey, KeyProblem> {
     if rotates && (is_external || spec != KeySpec::SymmetricDefault) {
         return Err(KeyProblem::Rotation);
     }
+    let is_disabled = match (
+        constant("enabled").as_deref(),
+        constant("keystate").as_deref(),
+    ) {
+        (None | Some("TRUE"), None | Some("ENABLED")) => false,
+        (None | Some("FALSE"), None | Some("DISABLED")) => true,
+        _ => return Err(KeyProblem::State),
+    };
     Ok(SeedKey {
+        is_disabled,
         id: Some(id.to_string()),
         material: material.map(|it| STANDARD.encode(it)),
         spec: Some(spec.to_string()),
@@ -257,9 +270,9 @@ Keys:
         }];
         for keys in [
             NESTED,
-            "Keys: [{Metadata: {KeyId: '@id', Other: 1}, BackingKeys: [@old, @hex]}]",
+            "Keys: [{Metadata: {KeyId: '@id', Enabled: true}, BackingKeys: [@old, @hex]}]",
             "Version: 1\nKeys: [{KeyId: @id, Material: {BackingKeys: [@hex]}}]",
-            "x: &x {KeyId: no, BackingKeys: [@hex]}\nKeys: [{<<: *x, KeyId: @id}]",
+            "x-base: &x {KeyId: no, BackingKeys: [@hex]}\nKeys: [{<<: *x, KeyId: @id}]",
         ] {
             let text = filled(&format!(
                 "{keys}\nAliases: [{{AliasName: alias/a, TargetKeyId: @id}}]\n"
@@ -287,7 +300,6 @@ Keys:
     fn what_cannot_be_honored_is_refused() {
         for (fields, problem) in [
             ("BackingKeys: [abcd]", KeyProblem::BackingKeys),
-            ("BackingKey: [@hex]", KeyProblem::BackingKeys),
             (
                 "Origin: EXTERNAL, BackingKeys: [x]",
                 KeyProblem::BackingKeys,
@@ -300,6 +312,11 @@ Keys:
                 "Origin: EXTERNAL, NextKeyRotation: 2030-01-01",
                 KeyProblem::Rotation,
             ),
+            (
+                "BackingKeys: @hex, KeyState: PendingDeletion",
+                KeyProblem::State,
+            ),
+            ("BackingKeys: @hex, Enabled: 0", KeyProblem::State),
             ("KeySpec: RSA_1024", KeyProblem::Spec),
             ("PrivateKeyPem: x", KeyProblem::PrivateKey),
             ("PrivateKeyPem: @hex", KeyProblem::PrivateKey),
@@ -332,7 +349,7 @@ Keys:
     }
 
     #[test]
-    fn a_field_that_is_ignored_at_any_place_is_named() {
+    fn a_field_at_any_place_is_obeyed_or_refused() {
         let text = format!("{NESTED}Aliases:\n  - AliasName: alias/a\n    TargetKeyId: @id\n");
         assert_eq!(read(&text).unwrap().warnings, Vec::<String>::new());
         let lines = Vec::from_iter(text.lines());
@@ -345,15 +362,12 @@ Keys:
                         .concat()
                         .join("\n");
                     let Ok(seed) = read(&changed) else { continue };
-                    assert!(
-                        seed.warnings.concat().contains(&format!("`{name}`")),
-                        "{changed}"
-                    );
+                    assert!(name == "Enabled" && seed.keys[0].is_disabled, "{changed}");
                     accepted += 1;
                 }
             }
         }
-        assert!(accepted > 20, "{accepted}");
+        assert!(accepted > 2, "{accepted}");
     }
 
     #[test]
@@ -373,11 +387,10 @@ Keys:
     }
 
     #[test]
-    fn an_emulator_takes_words_and_passes_over_what_local_kms_does() {
-        let text = "Keys: [{KeyId: a/b, BackingKeys: [@hex]}, {KeyId: a/b, BackingKeys: [@old]}]\n\
-            Aliases: [{AliasName: b, TargetKeyId: a/b}, {AliasName: alias/aws/ssm, TargetKeyId: a/b}]";
+    fn an_emulator_takes_words_and_the_aliases_of_aws() {
+        let text = "Keys: [{KeyId: a/b, BackingKeys: [@hex]}]\n\
+            Aliases: [{AliasName: alias/aws/ssm, TargetKeyId: a/b}]";
         let seed = parse(&filled(text), true).unwrap();
-        assert_eq!((seed.keys.len(), seed.warnings.len()), (1, 2));
         assert_eq!(seed.keys[0].id, Some(fixed_id("a/b").to_string()));
         assert_eq!(seed.keys[0].aliases, ["alias/aws/ssm"]);
     }
