@@ -89,14 +89,57 @@ def test_the_port_of_local_kms_does_not_seem_to_fail_over(emulation):
 def test_old_hooks_run_and_what_is_ignored_is_named_without_its_value(emulation):
     emulation.write("old/1.sh", 'aws() { command aws --region "$DEFAULT_REGION" "$@"; }')
     emulation.write("old/2.sh", HOOK.replace("awslocal", "aws"))
-    variables = {"LOCALSTACK_SERVICES": "kms", "LOCALSTACK_DEFAULT_REGION": FAR, "LOCALSTACK_DATA_DIR": "/a-secret"}
+    variables = {"LOCALSTACK_SERVICES": "kms", "LOCALSTACK_DEFAULT_REGION": FAR, "LOCALSTACK_AUTO_LOAD_POD": "a-secret"}
     with emulation.ready(INIT_SCRIPTS_PATH=emulation.home / "old", **variables):
         assert round_trip(caller()("kms", FAR), "alias/orders").endswith(KEY_ID)
         assert b'"initScripts": "initialized"' in urllib3.request("GET", "http://127.0.0.1:4566/health").data
     [warning] = [line for line in emulation.log().splitlines() if "warning" in line]
-    assert "LOCALSTACK_DATA_DIR is ignored" in warning and "MERIDIAN_PERSIST" in warning and "a-secret" not in warning
+    assert "AUTO_LOAD_POD is ignored" in warning and "MERIDIAN_PERSIST" in warning and "a-secret" not in warning
     assert f"port 4566: account {'0' * 12}, 1 key in {FAR}\n" in emulation.log()
     assert "port 8080: account 111122223333, 0 keys in eu-west-2\n" in emulation.log()
+
+
+def test_a_seed_can_disable_a_key_and_motos_reset_works_without_moto(emulation):
+    seed = emulation.write(
+        "seed.yaml", SEED.replace("KeyId: " + KEY_ID, f"KeyId: {KEY_ID}\n          Enabled: false", 1)
+    )
+    url = "http://127.0.0.1:4566/moto-api/reset"
+    with emulation.ready(KMS_SEED_PATH=seed):
+        kms = caller(8080)("kms")
+        kms.create_key()
+        assert urllib3.request("POST", url, headers={"Origin": "http://example.test"}).status == 403
+        assert len(key_ids(kms)) == 2
+        assert urllib3.request("POST", url).status == 200
+        assert key_ids(kms) == [KEY_ID]
+        with fails("DisabledException"):
+            round_trip(kms, "alias/orders")
+
+
+def test_a_role_gets_an_instance_profile_as_ansible_makes_it(emulation):
+    role, profile = {"RoleName": "web"}, {"InstanceProfileName": "web"}
+    with emulation.ready():
+        iam = caller()("iam")
+        iam.create_role(**role, AssumeRolePolicyDocument=TRUST)
+        with fails("NoSuchEntity", status=404):
+            iam.get_instance_profile(**profile)
+        iam.create_instance_profile(**profile, Path="/", Tags=[])
+        iam.add_role_to_instance_profile(**profile, **role)
+        found = iam.get_instance_profile(**profile)["InstanceProfile"]
+        assert [it["RoleName"] for it in found["Roles"]] == ["web"]
+        for listed in (iam.list_instance_profiles(), iam.list_instance_profiles_for_role(**role)):
+            assert listed["InstanceProfiles"] == [found]
+        for code, call, parameters in [
+            ("EntityAlreadyExists", iam.create_instance_profile, profile),
+            ("LimitExceeded", iam.add_role_to_instance_profile, profile | role),
+            ("DeleteConflict", iam.delete_instance_profile, profile),
+            ("DeleteConflict", iam.delete_role, role),
+        ]:
+            with fails(code, status=409):
+                call(**parameters)
+        iam.remove_role_from_instance_profile(**profile, **role)
+        iam.delete_role(**role)
+        iam.delete_instance_profile(**profile)
+        assert iam.list_instance_profiles()["InstanceProfiles"] == []
 
 
 def test_as_localstacks_provider_local_kms_serves_a_seed_below_the_root(emulation):
@@ -195,6 +238,6 @@ def test_a_seed_of_local_up_names_what_it_ignores(binary, tmp_path):
         return subprocess.run([binary, *words], cwd=tmp_path, env=env, input="", capture_output=True, text=True).stderr
 
     assert "has no keys" in start("")
-    assert "`Alias` is ignored" in start(SEED.replace("Aliases", "Alias"))
+    assert "`Alias` would have no effect" in start(SEED.replace("Aliases", "Alias"))
     assert "no-break space" in start(SEED.replace("    Aes", "\u00a0   Aes"))
     assert "UUID" in start(WORDS)

@@ -3,6 +3,7 @@
 import concurrent.futures
 import contextlib
 import datetime
+import hashlib
 import json
 import random
 import subprocess
@@ -169,6 +170,45 @@ def test_the_directory_of_an_earlier_release_opens_whole(emulation, path):
             assert key_ids(kms) == recorded["keys"]
             ciphertext = bytes.fromhex(recorded["ciphertext"])
             assert kms.decrypt(KeyId=stored.WORDS[0], CiphertextBlob=ciphertext)["Plaintext"] == b"kept"
+
+
+@pytest.mark.parametrize("variable", ["KMS_DATA_PATH", "LOCALSTACK_DATA_DIR"])
+def test_the_emulators_own_variables_keep_the_keys(emulation, variable):
+    with emulation.ready(**{variable: "volume"}):
+        kms = caller(8080)("kms")
+        ciphertext = kms.encrypt(KeyId=kms.create_key()["KeyMetadata"]["KeyId"], Plaintext=b"kept")["CiphertextBlob"]
+    with emulation.ready(**{variable: "volume"}):
+        assert caller(8080)("kms").decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"kept"
+    assert "warning" not in emulation.log()
+    with emulation.starting(DATA_DIR="volume", SERVICES="kms,s3") as process:
+        assert process.wait(60) != 0 and "MERIDIAN_PERSIST=volume" in emulation.log()
+
+
+COGNITO_HOOK = """
+import boto3
+cognito, queues = boto3.client("cognito-idp"), boto3.client("sqs")
+pool = cognito.create_user_pool(PoolName="hook")["UserPool"]["Id"]
+app = cognito.create_user_pool_client(UserPoolId=pool, ClientName="app")["UserPoolClient"]["ClientId"]
+cognito.admin_create_user(UserPoolId=pool, Username="ann")
+cognito.admin_set_user_password(UserPoolId=pool, Username="ann", Password="Secret-1234", Permanent=True)
+queues.send_message(QueueUrl=queues.create_queue(QueueName="hook")["QueueUrl"], MessageBody=app)
+"""
+
+
+@pytest.mark.parametrize("emulator", ["moto"], indirect=True)
+def test_after_a_reset_an_id_works_in_an_unsigned_login_and_stays_in_a_message(emulator, emulation):
+    emulation.write("init/ready.d/1.py", COGNITO_HOOK)
+    with emulation.ready(**VARIABLES, MERIDIAN_EMULATOR=emulator[1]):
+        sqs = caller()("sqs")
+        queue = {"QueueUrl": sqs.get_queue_url(QueueName="hook")["QueueUrl"]}
+        app = sqs.receive_message(**queue)["Messages"][0]["Body"]
+        digest = hashlib.md5(app.encode(), usedforsecurity=False).hexdigest()
+        assert emulation.control("POST", "reset") == {"reset": True}
+        assert sqs.send_message(**queue, MessageBody=app)["MD5OfMessageBody"] == digest
+        messages = sqs.receive_message(**queue, MaxNumberOfMessages=10)["Messages"]
+        assert [(it["Body"], it["MD5OfBody"]) for it in messages] == [(app, digest)] * 2
+        login = {"AuthFlow": "USER_PASSWORD_AUTH", "AuthParameters": {"USERNAME": "ann", "PASSWORD": "Secret-1234"}}
+        assert caller()("cognito-idp").initiate_auth(ClientId=app, **login)["AuthenticationResult"]["AccessToken"]
 
 
 def test_what_has_become_of_a_seeds_keys_never_ends_a_later_start(emulation, binary):

@@ -5,6 +5,7 @@ mod hooks;
 pub(crate) mod key_ids;
 mod plan;
 mod status;
+mod storage;
 mod summary;
 mod variables;
 

@@ -53,7 +53,7 @@ pub(super) const EXAMPLES: &str = "Examples:
   SERVICES=kms,s3 meridian local emulate              starts moto_server for S3
   MERIDIAN_PERSIST=keys meridian local emulate        keeps the keys in this directory
 
-Without MERIDIAN_PERSIST, the keys are deleted at the end. docs/reference/emulator.md lists the variables.";
+Unless a variable keeps them, the keys are deleted at the end. docs/reference/emulator.md lists the variables.";
 
 /// Flags of `local emulate`.
 #[derive(Debug, Args)]
@@ -88,6 +88,9 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
         mounts.iter().any(|it| it == path) || entries.any(|it| !it.file_type().is_dir())
     };
     let mut plan = EmulationPlan::new(&variable, Path::try_exists, is_in_use, !found.is_empty())?;
+    if args.drop_in_remote {
+        plan.use_local_kms_volume(&mounts, Path::try_exists)?;
+    }
     if args.init_dir.is_some() && found.is_empty() {
         plan.warnings
             .push("--init-dir has no hooks; they belong in its `ready.d`".into());
@@ -139,7 +142,7 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
                 .filter(|it| Some(&it.name) != plan.regions.first())
             {
                 say_err!(
-                    "meridian: warning: {} stays the first Region, as in the first start with MERIDIAN_PERSIST",
+                    "meridian: warning: {} stays the first Region, as in the first start with this directory",
                     first.name
                 );
             }

@@ -21,7 +21,7 @@ const SIGNED_REGION: &str =
     "a request's signature chooses its Region, and MERIDIAN_REGIONS lists those that start";
 const ENFORCED: &str = "Meridian always enforces keys and policies";
 
-pub(super) const VARIABLES: [VariableGroup; 21] = [
+pub(super) const VARIABLES: [VariableGroup; 22] = [
     localstack(
         "GATEWAY_LISTEN EDGE_PORT EDGE_PORT_HTTP KMS_PORT",
         "0",
@@ -76,8 +76,9 @@ pub(super) const VARIABLES: [VariableGroup; 21] = [
         "default",
         "pass the profile's variables directly",
     ),
+    localstack("PERSISTENCE DATA_DIR", "0", OVERRIDDEN),
     localstack(
-        "PERSISTENCE DATA_DIR LEGACY_PERSISTENCE PERSISTENCE_SINGLE_FILE LEGACY_DIRECTORIES \
+        "LEGACY_PERSISTENCE PERSISTENCE_SINGLE_FILE LEGACY_DIRECTORIES \
          SNAPSHOT_SAVE_STRATEGY SNAPSHOT_LOAD_STRATEGY SNAPSHOT_FLUSH_INTERVAL AUTO_LOAD_POD",
         "0",
         PERSIST,
@@ -86,7 +87,7 @@ pub(super) const VARIABLES: [VariableGroup; 21] = [
     local_kms("KMS_ACCOUNT_ID ACCOUNT_ID", OVERRIDDEN),
     local_kms("KMS_REGION REGION", OVERRIDDEN),
     local_kms("KMS_SEED_PATH SEED_PATH", OVERRIDDEN),
-    local_kms("KMS_DATA_PATH DATA_PATH", PERSIST),
+    local_kms("KMS_DATA_PATH DATA_PATH", OVERRIDDEN),
     local_kms("KMS_IDENTITIES_PATH", "create users and roles through IAM"),
 ];
 

@@ -15,6 +15,7 @@ use tokio_rustls::rustls::pki_types::DnsName;
 
 use super::{
     catalog::MOUNTS,
+    storage::{self, PERSIST_VARIABLE},
     variables::{Variables, parse_switch},
 };
 use crate::{
@@ -28,6 +29,7 @@ use crate::{
 
 pub(crate) const INIT_DIR: &str = "/etc/localstack/init";
 const OLD_HOOK_DIR: &str = "/docker-entrypoint-initaws.d";
+const LOCAL_KMS_VOLUME: &str = "/data";
 const MOTO: &str = "moto_server";
 /// The health route lists these for an emulator, unless SERVICES names others.
 const USUAL_SERVICES: &str = "dynamodb,ec2,lambda,logs,rds,s3,secretsmanager,sns,sqs,ssm";
@@ -60,6 +62,8 @@ pub(crate) struct EmulationPlan {
     pub(crate) is_eager: bool,
     /// The directory in which the keys outlast this start.
     pub(crate) persistence: Option<PathBuf>,
+    /// Whether nothing says that this is LocalStack, or where the keys belong.
+    may_use_local_kms_volume: bool,
     has_hooks: bool,
     /// The hook directory of LocalStack before 2.0, if it is to be used.
     pub(crate) old_hooks: Option<PathBuf>,
@@ -133,7 +137,13 @@ impl EmulationPlan {
         }
         // Projects move either emulator to the other's port. The variable that they have set wins.
         ports.retain(|port| *port != local_kms.port || !variables.has(&["PORT"]));
+        let emulator = emulator(&variables, needs_emulator)?;
+        let starts_emulator = emulator.emulator.is_some();
         let mut plan = Self {
+            persistence: storage::directory(&variables, starts_emulator, &exists, &is_in_use)?,
+            may_use_local_kms_volume: !has_hooks
+                && old_hooks.is_none()
+                && !variables.has(&[PERSIST_VARIABLE, "SERVICES", "MERIDIAN_EMULATOR"]),
             address: places
                 .first()
                 .map_or(Ipv4Addr::UNSPECIFIED.into(), |(address, _)| *address),
@@ -141,11 +151,10 @@ impl EmulationPlan {
             localstack_ports: distinct(ports),
             control_port: variables.has(&[TOKEN_VARIABLE]).then_some(control_port),
             regions: regions(&variables, &local_kms)?,
-            emulator: emulator(&variables, needs_emulator)?,
+            emulator,
             other_services,
             is_eager: variables.find(&["EAGER_SERVICE_LOADING"], |it| parse_switch(it).ok())
                 == Some(true),
-            persistence: variables.parse(&["MERIDIAN_PERSIST"], "", parse_directory)?,
             has_hooks,
             old_hooks,
             hook_variables: variables.unprefixed(),
@@ -159,6 +168,23 @@ impl EmulationPlan {
     /// Returns the port with the conventions of local-kms, unless LocalStack's have taken it.
     pub(crate) fn local_kms_port(&self) -> Option<u16> {
         Some(self.local_kms.port).filter(|port| !self.localstack_ports.contains(port))
+    }
+
+    /// The image of local-kms sets `KMS_DATA_PATH`, so its users only mount a volume there.
+    pub(crate) fn use_local_kms_volume(
+        &mut self,
+        mounts: &[PathBuf],
+        exists: impl Fn(&Path) -> io::Result<bool>,
+    ) -> Result<(), SpecError> {
+        let volume = PathBuf::from(LOCAL_KMS_VOLUME);
+        if self.persistence.is_none() && self.may_use_local_kms_volume && mounts.contains(&volume) {
+            self.persistence = Some(storage::without_foreign_keys(
+                "KMS_DATA_PATH",
+                volume,
+                exists,
+            )?);
+        }
+        Ok(())
     }
 
     /// Returns a warning for each of the emulators' directories that is in use, but not by this
@@ -323,15 +349,6 @@ fn any_region(variables: &Variables<'_>, names: &[&str]) -> Result<Region, SpecE
 fn parse_host(text: &str) -> Option<String> {
     let host = text.parse::<http::Uri>().ok()?.host()?.to_ascii_lowercase();
     DnsName::try_from(host.as_str()).is_ok().then_some(host)
-}
-
-/// `PERSISTENCE=1` suggests a switch, but a directory named `1` would vanish with its container.
-fn parse_directory(text: &str) -> Result<Option<PathBuf>, &'static str> {
-    match parse_switch(text) {
-        Ok(true) => Err("name a directory, such as a volume at /var/lib/localstack"),
-        Ok(false) => Ok(None),
-        Err(_) => Ok((!text.is_empty()).then(|| text.into())),
-    }
 }
 
 /// Older Compose files give each service a port, as in `kms:4599`.

@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, request::Parts};
+use kms_os::say_err;
 use kms_types::Region;
 use meridian_services::{
     Destination, Error, Front, HostKind, Leniency, Placeholders, check_drop_in, error_response,
+    is_from_web_page, is_reset,
 };
 use std::sync::Arc;
 
@@ -44,12 +46,35 @@ impl Gateway {
         })
     }
 
-    /// Serves the health and init routes, and notes which services the other requests use.
+    /// Serves an emulator's reset route where none runs. Its clients do not read the response, so
+    /// they would not notice a refusal.
+    async fn reset_without_front(&self, head: &Parts) -> Option<Response<Bytes>> {
+        // `local emulate` trusts everybody who reaches its ports.
+        let emulation = self
+            .emulation
+            .get()
+            .filter(|_| is_reset(head) && self.services.get().is_none())?;
+        if is_from_web_page(&head.headers) {
+            return Some(plain_response(StatusCode::FORBIDDEN));
+        }
+        Some(match emulation.reset().await {
+            Ok(()) => Response::new(r#"{"status": "ok"}"#.into()),
+            Err(error) => {
+                say_err!("meridian: warning: cannot reset: {}", error.explain());
+                error_response(head, Error::api(409, "ResetFailed", error.explain()))
+            }
+        })
+    }
+
+    /// Serves the reset, health and init routes, and notes which services the other requests use.
     pub(super) async fn status_response(
         &self,
         head: &Parts,
         destination: &Destination,
     ) -> Option<Response<Bytes>> {
+        if let Some(response) = self.reset_without_front(head).await {
+            return Some(response);
+        }
         let status = self.status.get()?;
         if let Some(service) = &destination.service {
             if !route::is_own_client(&head.headers) {

@@ -113,7 +113,7 @@ fn what_cannot_be_honoured_is_named() {
         );
     }
     assert_eq!(
-        plan("PERSISTENCE=1;SEED_PATH=/a", false)
+        plan("AUTO_LOAD_POD=a;SEED_PATH=/a", false)
             .unwrap()
             .warnings
             .len(),
@@ -312,6 +312,45 @@ fn every_mount_is_used_or_named() {
     let warnings = plan.ignored_mounts(|_| true);
     assert!(warnings[0].starts_with("/docker-entrypoint-initaws.d is ignored"));
     assert_eq!(warnings.len(), MOUNTS.len() - 3);
+}
+
+#[test]
+fn the_emulators_variables_keep_the_keys_or_end_the_start() {
+    for (variables, expected) in [
+        ("KMS_DATA_PATH=/a", "/a"),
+        ("DATA_PATH=/a", "/a"),
+        ("LOCALSTACK_DATA_DIR=/a", "/a"),
+        ("PERSISTENCE=1;SERVICES=kms,sts", "/var/lib/localstack"),
+        ("PERSISTENCE=true;DATA_DIR=/a", "/a"),
+        ("PERSISTENCE=0;DATA_DIR= ", ""),
+        ("KMS_DATA_PATH=/a;SERVICES=s3", "/a"),
+        ("PERSISTENCE=1;SERVICES=s3;MERIDIAN_PERSIST=/b", "/b"),
+        ("DATA_DIR=/a;SERVICES=s3;MERIDIAN_PERSIST=0", ""),
+    ] {
+        let kept = plan(variables, false).unwrap().persistence;
+        assert_eq!(kept.unwrap_or_default(), Path::new(expected), "{variables}");
+    }
+    for variables in ["PERSISTENCE=1", "DATA_DIR=/a;KMS_DATA_PATH=/a"] {
+        let error = plan(&format!("{variables};SERVICES=kms,s3"), false).unwrap_err();
+        assert!(error.to_string().contains("MERIDIAN_PERSIST=/"), "{error}");
+    }
+}
+
+#[test]
+fn a_volume_of_local_kms_keeps_the_keys_unless_it_has_keys_that_would_seem_lost() {
+    let mounts = [PathBuf::from("/data")];
+    for (variables, files, expected) in [
+        ("", "", Some(true)),
+        ("", "/data/CURRENT", None),
+        ("", "/data/CURRENT /data/meridian", Some(true)),
+        ("SERVICES=kms", "", Some(false)),
+        ("MERIDIAN_PERSIST=0", "/data/CURRENT", Some(false)),
+    ] {
+        let mut plan = plan(variables, false).unwrap();
+        let exists = |path: &Path| Ok(files.split(' ').any(|it| Path::new(it) == path));
+        let result = plan.use_local_kms_volume(&mounts, exists).ok();
+        assert_eq!(result.map(|()| plan.persistence.is_some()), expected);
+    }
 }
 
 #[test]
