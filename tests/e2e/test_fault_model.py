@@ -78,7 +78,9 @@ def control_api(cluster):
 
 
 def pytest_plugin(cluster):
-    chaos = Chaos(types.SimpleNamespace(command=lambda _, *words: local(cluster, *words)))
+    chaos = Chaos(
+        types.SimpleNamespace(command=lambda _, *words: local(cluster, *words), adds_regions=False, unchecked_faults=[])
+    )
 
     def inject(fault, arguments, options):
         options = {name.replace("-", "_").replace("for", "for_"): value for name, value in options.items()}

@@ -5,7 +5,7 @@ import shlex
 from unittest import mock
 
 from pytest_meridian.faults import FaultRunner
-from pytest_meridian.fresh import KNOWN_KEY
+from pytest_meridian.redirect import KNOWN_KEY
 
 from harness import settings
 

@@ -1,5 +1,12 @@
 """`kms_fresh` runs tests that were written for moto."""
 
+import pytest
+from botocore.config import Config
+from botocore.exceptions import ClientError
+from pytest_meridian import ClusterError
+
+ONCE = Config(retries={"total_max_attempts": 1})
+
 MOTO_STYLE = """
 import os, subprocess, sys
 
@@ -65,7 +72,40 @@ def test_tests_in_the_style_of_moto_pass(pytester, monkeypatch):
     pytester.runpytest_subprocess("-x", "--tb=short", "--durations=0").assert_outcomes(passed=8)
 
 
+def test_the_second_region_starts_only_when_it_is_needed_but_before_a_fault(pytester):
+    pytester.makepyfile(
+        """
+        def test(kms_fresh):
+            kms_fresh.client().create_key()
+            assert len(kms_fresh.cluster.control("GET", "/v1/status")["regions"]) == 1
+            kms_fresh.chaos.kill("us-east-1")
+            kms_fresh.client("us-west-2").create_key()
+        """
+    )
+    pytester.runpytest_subprocess().assert_outcomes(passed=1)
+
+
 def test_the_account_can_be_configured(pytester):
     pytester.makeini("[pytest]\nmeridian_account = 444455556666")
     pytester.makepyfile("def test(kms_fresh): assert ':444455556666:' in str(kms_fresh.client().create_key())")
     pytester.runpytest_subprocess().assert_outcomes(passed=1)
+
+
+def test_a_region_that_the_test_has_not_used_can_be_lost(kms_fresh):
+    kms_fresh.chaos.kill("sa-east-1")
+    with pytest.raises(ClientError, match="sa-east-1"):
+        kms_fresh.client("sa-east-1", config=ONCE).list_keys()
+    with pytest.raises(ClusterError, match="sa-eats-1"):
+        kms_fresh.chaos.kill("sa-eats-1")
+
+
+@pytest.mark.parametrize("region", ["us-east-1", "us-west-2"])
+def test_a_client_with_a_policy_may_do_only_that(kms_fresh, region):
+    key = kms_fresh.client(region).create_key()["KeyMetadata"]["Arn"]
+    policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "kms:Encrypt", "Resource": key}]}
+    kms_fresh.chaos.delay("us-east-1", "us-west-2", 200)
+    client = kms_fresh.client(region, policy=policy)
+    ciphertext = client.encrypt(KeyId=key, Plaintext=b"x")["CiphertextBlob"]
+    with pytest.raises(ClientError, match=r"AccessDenied.*assumed-role"):
+        client.decrypt(CiphertextBlob=ciphertext)
+    assert [call["operation"] for call in kms_fresh.calls()] == ["CreateKey", "Encrypt", "Decrypt"]

@@ -4,11 +4,17 @@ A target is a Region (`eu-west-1`), a node (`eu-west-1/2`), or whoever leads (`e
 """
 
 import pathlib
+import re
 import sys
 import tempfile
+from typing import TYPE_CHECKING, Any
 
-from pytest_meridian.cluster import Cluster
+import botocore.session
+
 from pytest_meridian.waiting import wait_until
+
+if TYPE_CHECKING:
+    from pytest_meridian.cluster import Cluster
 
 FAULT_TIMEOUT_S = 30
 
@@ -16,15 +22,18 @@ FAULT_TIMEOUT_S = 30
 class Chaos:
     """Faults of one cluster. `undo` takes back every fault that lasts; the `kms_chaos` fixture calls it."""
 
-    def __init__(self, cluster: Cluster):
+    def __init__(self, cluster: "Cluster"):
         self.cluster = cluster
+        #: The faults that were injected through this object.
+        self.fault_ids: list[int] = []
         self._links_touched = False
         self._disk_touched = False
 
-    def inject(self, fault: str, *arguments: str, **options: object) -> int | None:
+    def inject(self, fault: str, *arguments: str, may_miss: bool = False, **options: object) -> int | None:
         """Injects any fault of `meridian local`, and returns its id; None if it only ends others.
 
-        Each option is a flag: `inject("delay", "us-east-1", "eu-west-1", "80ms", one_way=True)`. `for_` is `--for`."""
+        Each option is a flag: `inject("delay", "us-east-1", "eu-west-1", "80ms", one_way=True)`. `for_` is `--for`.
+        A `fail-calls` that no request matches fails the test, unless it `may_miss`."""
         flags = []
         for name, value in options.items():
             flag = "--" + name.rstrip("_").replace("_", "-")
@@ -33,7 +42,9 @@ class Chaos:
                 flags.append(flag if value is True else f"{flag}={text}")
         self._links_touched = True
         self._disk_touched |= fault.startswith("disk-")
-        injected = self.cluster.command("local", fault, *arguments, *flags)
+        injected = self._inject(fault, *arguments, *flags)
+        if fault == "fail-calls" and not may_miss:
+            self.cluster.unchecked_faults.append(injected["id"])
         # Not a Python warning, which some projects turn into an error.
         for warning in injected.get("warnings", []):
             print(f"meridian: warning: {warning}", file=sys.stderr)
@@ -44,13 +55,32 @@ class Chaos:
         faults = self.cluster.command("local", "faults", "--all")["faults"]
         return {fault["id"]: fault["hits"] for fault in faults}[fault_id]
 
+    def injected(self) -> list[dict[str, Any]]:
+        """The faults that were injected through this object, as `meridian local faults --json` lists them."""
+        return [fault for fault in self._listed() if fault["id"] in self.fault_ids]
+
+    def unmatched(self) -> list[str]:
+        """A message for each `fail_calls` of the cluster that no request has matched, unless it may miss."""
+        listed = {fault["id"]: fault for fault in self._listed()} if self.cluster.unchecked_faults else {}
+        messages = []
+        for fault_id in self.cluster.unchecked_faults:
+            fault = listed.get(fault_id, {})
+            if "matches" not in fault:
+                messages.append(f"cannot check fault {fault_id}, because the cluster does not list its matches")
+            elif not fault["matches"]:
+                messages.append(
+                    f"no request matched fault {fault_id} ({fault['description']}), so it has tested nothing."
+                    " Correct its selection, or pass may_miss=True."
+                )
+        return messages
+
     def heal_fault(self, fault_id: int) -> None:
         """Ends one fault, and leaves the others."""
         self.cluster.command("local", "heal", "--id", str(fault_id))
 
     def kill(self, target: str):
         """Ends `target` with SIGKILL; it stays down until `start`."""
-        nodes = self.cluster.command("local", "kill", target)["nodes"]
+        nodes = self._inject("kill", target)["nodes"]
         self._wait(nodes, "is gone", lambda node: node["state"] == "killed" and node["pid"] is None)
 
     def start(self, target: str):
@@ -60,7 +90,7 @@ class Chaos:
 
     def pause(self, target: str):
         """Freezes `target` with SIGSTOP: connections stay open, and nothing answers."""
-        nodes = self.cluster.command("local", "pause", target)["nodes"]
+        nodes = self._inject("pause", target)["nodes"]
         self._wait(nodes, "is paused", lambda node: node["state"] == "paused")
 
     def resume(self, target: str):
@@ -90,6 +120,7 @@ class Chaos:
 
     def latency(self, round_trips_ms: dict[tuple[str, str], float]):
         """Sets round-trip times between Regions: `{("us-east-1", "eu-west-1"): 80}`. Half is spent each way."""
+        self._add_regions(*(region for pair in round_trips_ms for region in pair))
         with tempfile.NamedTemporaryFile("w", prefix="meridian-latency-") as matrix:
             matrix.writelines(f"{one} {other} {ms}ms\n" for (one, other), ms in round_trips_ms.items())
             matrix.flush()
@@ -138,7 +169,7 @@ class Chaos:
         """Calls of these operations (all, if none is named) fail with an error of the API, are answered later, or are
         closed without an answer; with `after` only once they have had their effect. Ends with `heal`.
         `service`, such as `sts`, `iam` or `s3`, selects that service instead of KMS. Other options are those of `inject`,
-        such as `silence=True`, `caller`, `skip`, `seed`, `flap="2s"` and `for_="30s"`."""
+        such as `may_miss=True`, `silence=True`, `caller`, `skip`, `seed`, `flap="2s"` and `for_="30s"`."""
         delay = None if delay_ms is None else f"{delay_ms}ms"
         named = {"error": error, "delay": delay, "disconnect": disconnect, "after": after, "times": times}
         named |= {"operation": operations or None, "service": service, "region": region, "key": key}
@@ -185,6 +216,25 @@ class Chaos:
                 disturbed = True
         if disturbed:
             self.cluster.wait_ready()
+
+    def _listed(self) -> list[dict[str, Any]]:
+        return self.cluster.control("GET", "/v1/faults?all=true")["faults"]
+
+    def _inject(self, fault: str, *arguments: str) -> dict[str, Any]:
+        self._add_regions(*arguments)
+        injected = self.cluster.command("local", fault, *arguments)
+        self.fault_ids += [injected["id"]] if "id" in injected else []
+        return injected
+
+    def _add_regions(self, *arguments: str) -> None:
+        """Where Regions are added on demand, a target is a demand. Only AWS's count, so that a typo is an error."""
+        named = {name for word in arguments for name in re.findall(r"(?:^|,)([a-z][\w-]+-\d+)", str(word))}
+        if not (named and self.cluster.adds_regions):
+            return
+        for region in sorted(named - {region["name"] for region in self.cluster.status()["regions"]}):
+            aws = botocore.session.get_session()
+            if any(region in aws.get_available_regions("kms", name) for name in aws.get_available_partitions()):
+                self.cluster.command("local", "add-region", region, "--nodes", "1")
 
     def _wait(self, names: list[str], what: str, holds):
         def reached():

@@ -5,7 +5,9 @@ with it; the child kills its nodes, deletes their data and goes.
 """
 
 import collections
+import contextlib
 import functools
+import http.client
 import json
 import os
 import shutil
@@ -14,6 +16,7 @@ import sysconfig
 import tempfile
 import threading
 from collections.abc import Sequence
+from typing import Any, ClassVar
 
 import boto3
 import botocore.loaders
@@ -21,6 +24,8 @@ import botocore.session
 from botocore.config import Config
 
 from pytest_meridian import binary
+from pytest_meridian.chaos import Chaos
+from pytest_meridian.roles import assume_new_role
 from pytest_meridian.waiting import wait_until
 
 REGIONS = ("us-east-1", "eu-west-1", "ap-southeast-2")
@@ -28,8 +33,21 @@ CREDENTIALS = {"aws_access_key_id": "test", "aws_secret_access_key": "test"}
 KEPT_LINES = 200
 END_TIMEOUT_S = 30
 READY_TIMEOUT_S = 90
+COMMAND_TIMEOUT_S = 300
 
-_shared_loader = functools.cache(botocore.loaders.create_loader)
+
+class CachingLoader(botocore.loaders.Loader):
+    """Shares the API models among sessions. Loading them takes longer than most tests."""
+
+    _caches: ClassVar[dict[frozenset[str], dict]] = {}
+
+    @property
+    def _cache(self) -> dict:
+        return self._caches.setdefault(frozenset(self.search_paths), {})
+
+    @_cache.setter
+    def _cache(self, _: dict) -> None:
+        """Ignores the empty cache that the base class assigns."""
 
 
 class ClusterError(Exception):
@@ -68,6 +86,12 @@ class Cluster:
         self.meridian = binary.find(meridian)
         self.data_dir = tempfile.mkdtemp(prefix="meridian-")
         self._keep = keep
+        self.adds_regions = add_regions
+        #: The ids of the faults that a request must have matched when the test ends.
+        self.unchecked_faults: list[int] = []
+        self.chaos = Chaos(self)
+        self._deferred_regions: tuple[str, ...] = ()
+        self._may_lack_regions = False
         #: The credentials of clients that name none.
         self.credentials: dict[str, str] = dict(CREDENTIALS)
         command = [self.meridian, "local", "up", "--json", "--stop-on-stdin-eof", "--data-dir", self.data_dir]
@@ -90,6 +114,8 @@ class Cluster:
         self._reader.start()
         try:
             self.endpoint = self._announced()["endpoint"]
+            #: `env` as it was at the start, which saves a process for each test.
+            self.variables = self.env
         except BaseException:
             self.close()
             raise
@@ -120,18 +146,25 @@ class Cluster:
     def __enter__(self):
         return self
 
-    def __exit__(self, *_):
-        self.close()
+    def __exit__(self, *error):
+        with contextlib.closing(self):
+            if not any(error) and (unmatched := self.chaos.unmatched()):
+                raise ClusterError("\n".join(unmatched))
 
-    def client(self, region: str | None = None, service: str = "kms", **options):
-        """A boto3 client of `region`, or of the first. `options` go to boto3, for example `config` or credentials."""
-        options.setdefault("config", Config(connect_timeout=5, read_timeout=30, retries={"mode": "standard"}))
-        options = {**self.credentials, "endpoint_url": self.endpoint, **options}
-        # A new session sees the current environment. It shares only the API models, which are slow to load.
-        core = botocore.session.get_session()
-        session = boto3.session.Session(botocore_session=core)
-        core.register_component("data_loader", _shared_loader(core.get_config_variable("data_path")))
-        return session.client(service, region_name=region or self.regions[0], **options)
+    def client(self, region: str | None = None, service: str = "kms", policy: dict | str | None = None, **options):
+        """A boto3 client of `region`, or of the first. `options` go to boto3, for example `config` or credentials.
+
+        With `policy`, it acts as a new IAM role that has only this policy."""
+        region = region or self.regions[0]
+        config = options.get("config") or Config(connect_timeout=5, read_timeout=30, retries={"mode": "standard"})
+        # The shell's settings for AWS do not apply to a cluster on this machine.
+        options["config"] = Config(proxies={}, use_fips_endpoint=False, use_dualstack_endpoint=False).merge(config)
+        role = {} if policy is None else assume_new_role(self.client, region, policy)
+        options = {**self.credentials, "endpoint_url": self.endpoint, **options, **role}
+        core = botocore.session.Session(session_vars={"profile": (None, None, None, None)})
+        paths = botocore.loaders.create_loader(core.get_config_variable("data_path")).search_paths
+        core.register_component("data_loader", CachingLoader(paths, include_default_search_paths=False))
+        return boto3.session.Session(botocore_session=core).client(service, region_name=region, **options)
 
     def node_client(self, node: str, **options):
         """A client of one node, `eu-west-1/2` or `eu-west-1/leader`."""
@@ -144,6 +177,15 @@ class Cluster:
     def env(self) -> dict[str, str]:
         """The environment in which any AWS SDK or CLI finds the cluster."""
         return self.command("local", "env")
+
+    def calls(self) -> list[dict[str, Any]]:
+        """The test's KMS requests, oldest first, with the fields of `meridian local calls --json`."""
+        return self.control("GET", "/v1/calls")["calls"]
+
+    def renew_chaos(self) -> Chaos:
+        """Gives the next test a `chaos` that lists only its own faults."""
+        self.chaos = Chaos(self)
+        return self.chaos
 
     def status(self) -> dict:
         """What `meridian local status` says of every Region and node."""
@@ -216,16 +258,40 @@ class Cluster:
         self.command("local", "remove-region", region, *(["--confirm", region] if lose_keys else []))
         self.regions = tuple(known for known in self.regions if known != region)
 
+    def defer_regions(self, *regions: str) -> None:
+        """Counts these Regions in, but adds each only when a request names it, or before any command.
+
+        A reset restarts every Region, and most tests use one. After a fault, adding another might be impossible."""
+        self.regions += regions
+        self._deferred_regions, self._may_lack_regions = regions, True
+
     def snapshot(self) -> None:
         """Saves the cluster's data for `reset`."""
         self.command("local", "snapshot")
 
     def reset(self) -> None:
         """Returns to the snapshot. Later keys, faults and time are discarded."""
-        self.command("local", "reset", "--confirm", os.path.basename(self.data_dir))
+        self.control("POST", "/v1/reset")
+        self._may_lack_regions = True
 
-    def command(self, *arguments: str, timeout_s: float = 300) -> dict:
+    def control(self, method: str, path: str) -> dict:
+        """The JSON response of the control API, which needs no process."""
+        address = self.variables["MERIDIAN_CONTROL_URL"].removeprefix("http://")
+        headers = {"Authorization": f"Bearer {self.variables['MERIDIAN_CONTROL_TOKEN']}"}
+        with contextlib.closing(http.client.HTTPConnection(address, timeout=COMMAND_TIMEOUT_S)) as connection:
+            connection.request(method, path, headers=headers)
+            response = connection.getresponse()
+            body = json.load(response)
+        if response.status != http.client.OK:
+            raise ClusterError(f"{method} {path} failed: {body['error']}")
+        return body
+
+    def command(self, *arguments: str, timeout_s: float = COMMAND_TIMEOUT_S) -> dict:
         """The JSON answer of a `meridian` command about this cluster."""
+        if self._may_lack_regions:
+            for region in self._deferred_regions:
+                self.client(region, "sts").get_caller_identity()
+            self._may_lack_regions = False
         words = [str(self.meridian), *map(str, arguments), "--data-dir", self.data_dir, "--json"]
         done = subprocess.run(
             words, capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=timeout_s, check=False

@@ -1,83 +1,132 @@
 """An empty KMS for each test, in the place of moto's `mock_aws`."""
 
+import atexit
+import contextlib
 import re
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Iterator
 from typing import Any
 
-import boto3
-import botocore.session
 import pytest
 
-from pytest_meridian.chaos import Chaos
 from pytest_meridian.cluster import Cluster
+from pytest_meridian.scope import ClusterKind, Scope
 
 DEFAULT_ACCOUNT = "123456789012"
-# Fewer Regions make a reset faster. Others are added on demand.
-INITIAL_REGIONS = ("us-east-1", "us-west-2")
-SERVICES = ("kms", "iam", "sts", "cloudtrail")
-SECRET = "test"
-# An account id, or a key that IAM or STS has issued. Everything else is a placeholder such as "testing". These are
-# replaced here, and not by the gateway, because each test may have another account. Both rules are tested against
-# crates/lab/meridian-services/src/placeholders/cases.txt.
-KNOWN_KEY = re.compile(r"\d{12}|A[KS]IA\w+(?<!EXAMPLE)")
-OTHER_CREDENTIALS = ("AWS_PROFILE", "AWS_DEFAULT_PROFILE", "AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN")
-
-#: Decorates a test or a class that needs `kms_fresh` but does not name it.
-mock_kms = pytest.mark.usefixtures("kms_fresh")
+# Others are added on demand.
+FIRST_REGION, SECOND_REGION = "us-east-1", "us-west-2"
 
 
 class ResettableCluster:
-    """A cluster that adds Regions on demand, and is reset before every test but the first."""
+    """A cluster that starts at its first use, adds Regions on demand, and is reset before every later use."""
 
-    def __init__(self, cluster: Cluster):
-        self.cluster = cluster
-        self.environment: dict[str, str] = cluster.env
-        self._is_used = False
-        cluster.snapshot()
+    def __init__(self, start: Callable[..., Cluster] = Cluster, has_own_shape: bool = False):
+        self._start = start
+        self._has_own_shape = has_own_shape
+        self._cluster: Cluster | None = None
+        #: The KMS of the test or block that has taken the cluster.
+        self.holder: FreshKms | None = None
 
     def take(self) -> Cluster:
-        if self._is_used:
-            self.cluster.reset()
-        self._is_used = True
-        return self.cluster
+        if self._cluster:
+            self._cluster.reset()
+            return self._cluster
+        with contextlib.ExitStack() as on_failure:
+            shape = {} if self._has_own_shape else {"regions": [FIRST_REGION]}
+            cluster = on_failure.enter_context(self._start(add_regions=True, **shape))
+            cluster.snapshot()
+            if not self._has_own_shape:
+                cluster.defer_regions(SECOND_REGION)
+            on_failure.pop_all()
+        self._cluster = cluster
+        atexit.register(self.close)
+        return cluster
+
+    def enter(self, account: str | None, monkeypatch: pytest.MonkeyPatch) -> Any:
+        """Returns an empty KMS. As in moto, a use inside another one continues with the same keys."""
+        with Scope.hold() as scope:
+            scope.claim(ClusterKind.FRESH)
+            if not (scope.clusters and self.holder):
+                self.holder = FreshKms(self, account or mock_kms.account, monkeypatch)
+            elif account not in (None, self.holder.requested_account):
+                pytest.fail(f"`kms_account` is {account}, but an open `with mock_kms()` has another", pytrace=False)
+            else:
+                scope.set_environment(monkeypatch)
+        return self.holder
+
+    def close(self) -> None:
+        if self._cluster:
+            self._cluster.close()
+        self._cluster = None
 
 
 class FreshKms:
-    """What the `kms_fresh` fixture yields."""
+    """What the `kms_fresh` fixture and `with mock_kms()` yield."""
 
     def __init__(self, shared: ResettableCluster, account: str, monkeypatch: pytest.MonkeyPatch):
         if not re.fullmatch(r"\d{12}", account):
             raise pytest.UsageError(f"the account `{account}` must have 12 digits")
-        self.account = account
+        self.account = self.requested_account = account
         self.cluster = shared.take()
-        self._key = account
-        if self.cluster.drop_in and self.cluster.has_emulator and account == DEFAULT_ACCOUNT:
-            self._key = "test"
-            self.account = self.cluster.client(None, "sts", aws_access_key_id="test").get_caller_identity()["Account"]
-        self.cluster.credentials["aws_access_key_id"] = self._key
-        self.chaos = Chaos(self.cluster)
-        for name in (*OTHER_CREDENTIALS, "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"):
-            monkeypatch.delenv(name, raising=False)
-        for name, value in {**shared.environment, "AWS_ACCESS_KEY_ID": self._key}.items():
-            monkeypatch.setenv(name, value)
-        # boto3's default session keeps the credentials and the Region that it has seen first.
-        monkeypatch.setattr(boto3, "DEFAULT_SESSION", None)
-        create_client = botocore.session.Session.create_client
-        monkeypatch.setattr(botocore.session.Session, "create_client", self._redirected(create_client))
+        self.chaos = self.cluster.renew_chaos()
+        has_emulators_account = self.cluster.drop_in and self.cluster.has_emulator and account == DEFAULT_ACCOUNT
+        self.cluster.credentials["aws_access_key_id"] = "test" if has_emulators_account else account
+        with Scope.hold() as scope:
+            scope.add(self.cluster)
+            scope.set_environment(monkeypatch)
+        if has_emulators_account:
+            self.account = self.client(None, "sts").get_caller_identity()["Account"]
 
     def client(self, region: str | None = None, service: str = "kms", **options: Any) -> Any:
-        """Returns a boto3 client of the account's root user, in any Region."""
+        """Returns a boto3 client in any Region: of the account's root user, or with `policy` of a new role."""
         return self.cluster.client(region, service, **options)
 
-    def _redirected(self, create_client: Callable[..., Any]) -> Callable[..., Any]:
-        """Also covers clients with placeholder credentials, and sessions from before the test."""
+    def calls(self) -> list[dict[str, Any]]:
+        """Returns the test's KMS requests, oldest first."""
+        return self.cluster.calls()
 
-        def create(session: botocore.session.Session, service_name: str, *arguments: Any, **options: Any) -> Any:
-            if service_name in SERVICES or self.cluster.has_emulator:
-                options["endpoint_url"] = options.get("endpoint_url") or self.cluster.endpoint
-                key = options.get("aws_access_key_id") or getattr(session.get_credentials(), "access_key", "")
-                if not KNOWN_KEY.fullmatch(key):
-                    options.update(aws_access_key_id=self._key, aws_secret_access_key=SECRET, aws_session_token=None)
-            return create_client(session, service_name, *arguments, **options)
 
-        return create
+class MockKms:
+    """Decorates a test or a class that needs `kms_fresh`. `with mock_kms() as kms:` does the same for a block."""
+
+    # With this attribute, pytest accepts the object as `pytestmark`.
+    mark = pytest.mark.usefixtures("kms_fresh").mark
+
+    def __init__(self) -> None:
+        # The plugin replaces these two according to its options.
+        self.source: Any = ResettableCluster()
+        self.account = DEFAULT_ACCOUNT
+        self._blocks: list[contextlib.AbstractContextManager[Any]] = []
+
+    @property
+    def is_open(self) -> bool:
+        return bool(self._blocks)
+
+    def __call__(self, test: Any = None) -> Any:
+        return self if test is None else pytest.mark.usefixtures("kms_fresh")(test)
+
+    def __enter__(self) -> Any:
+        block = self._block()
+        kms = block.__enter__()
+        self._blocks.append(block)
+        return kms
+
+    def __exit__(self, *error: Any) -> None:
+        self._blocks.pop().__exit__(*error)
+
+    @contextlib.contextmanager
+    def _block(self) -> Iterator[Any]:
+        with Scope.hold() as scope, pytest.MonkeyPatch.context() as monkeypatch:
+            kms = self.source.enter(None, monkeypatch)
+            try:
+                yield kms
+                if scope.holders == 1:
+                    scope.check()
+            except (Exception, pytest.fail.Exception):
+                # Otherwise the test's own report has it.
+                if scope.holders == 1:
+                    print(scope.report(), file=sys.stderr)
+                raise
+
+
+mock_kms = MockKms()

@@ -1,21 +1,30 @@
 """The pytest options and fixtures."""
 
 import argparse
+import contextlib
+import functools
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
 from pytest_meridian.binary import BinaryNotFound
-from pytest_meridian.chaos import Chaos
 from pytest_meridian.cluster import REGIONS, Cluster
 from pytest_meridian.faults import FaultRunner
-from pytest_meridian.fresh import DEFAULT_ACCOUNT, INITIAL_REGIONS, FreshKms, ResettableCluster
+from pytest_meridian.fresh import DEFAULT_ACCOUNT, FIRST_REGION, SECOND_REGION, FreshKms, ResettableCluster, mock_kms
+from pytest_meridian.redirect import cluster_endpoints
+from pytest_meridian.scope import ClusterKind, Scope
 from pytest_meridian.under_faults import SELECTION, UnderFaults
 
 SWITCHES = {
     "drop-in": "accept any credentials, as emulators do, and reset the emulator with the cluster",
     "strict": "refuse reads from the emulator whose keys cannot be checked",
 }
+# These choose the test's cluster. The others follow that choice.
+CHOOSERS = {"kms_fresh": ClusterKind.FRESH, "kms_cluster": ClusterKind.SHARED, "kms_new_cluster": ClusterKind.OWN}
+FIXTURES = {*CHOOSERS, "kms_client", "kms_chaos", "kms_env"}
+HELD_SCOPE = pytest.StashKey[contextlib.ExitStack]()
+SHARED_CLUSTER = pytest.StashKey[Cluster]()
 
 
 def pytest_addoption(parser):
@@ -44,12 +53,22 @@ def pytest_addoption(parser):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
+    patches = pytest.MonkeyPatch()
+    config.add_cleanup(patches.undo)
+    account = config.getoption("--meridian-account") or config.getini("meridian_account")
+    patches.setattr(mock_kms, "account", account or DEFAULT_ACCOUNT)
     if config.getoption(SELECTION):
-        config.pluginmanager.register(UnderFaults(config))
-    elif config.getoption("--meridian-faults"):
-        asked = _asked_for(config)
+        patches.setattr(mock_kms, "source", UnderFaults(config))
+        config.pluginmanager.register(mock_kms.source)
+        return
+    asked = _asked_for(config)
+    start = functools.partial(_start, config, regions=asked.get("regions", (FIRST_REGION, SECOND_REGION)))
+    has_own_shape = any(asked.get(name) for name in ("regions", "nodes", "witness"))
+    patches.setattr(mock_kms, "source", ResettableCluster(start, has_own_shape))
+    config.add_cleanup(mock_kms.source.close)
+    if config.getoption("--meridian-faults"):
         default = None if asked["emulator"] or (asked["drop_in"] and asked.get("services")) else DEFAULT_ACCOUNT
-        asked["account"] = config.getoption("--meridian-account") or config.getini("meridian_account") or default
+        asked["account"] = account or default
         flags = [f"--{name}={asked[name]}" for name in ("account", "services", "emulator") if asked.get(name)]
         flags += [f"--{name}" for name in SWITCHES if asked[name.replace("-", "_")]]
         config.pluginmanager.register(FaultRunner(config, asked["meridian"], flags))
@@ -59,10 +78,92 @@ def pytest_report_collectionfinish(config: pytest.Config, items: list[pytest.Ite
     """Without a fixture no cluster starts, and a suite would pass against whatever its environment names."""
     used = {name for item in items for name in getattr(item, "fixturenames", ())}
     is_wrapped = config.getoption("--meridian-faults") or config.getoption(SELECTION)
-    if is_wrapped or used & {"kms_cluster", "kms_fresh", "kms_new_cluster"}:
+    if is_wrapped or used & FIXTURES:
         return []
     given = [flag for flag in ("--meridian-emulator", "--meridian-services") if config.getoption(flag)]
     return [f"WARNING: no test uses Meridian, so {flag} has no effect. Add `-o usefixtures=kms_env`." for flag in given]
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_setup(item: pytest.Item) -> Iterator[None]:
+    """Not a fixture, because those of a wider scope are set up first, and must not reach AWS either."""
+    names = getattr(item, "fixturenames", ())
+    if not FIXTURES.isdisjoint(names):
+        scope = _hold_scope(item)
+        if "kms_cluster" in names and not scope.clusters:
+            scope.lead_to(item.config.stash.get(SHARED_CLUSTER, None))
+    return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Iterator[None]:
+    result = yield
+    if Scope.current:
+        # `getfixturevalue` may have added one.
+        _claim(Scope.current, item._request.fixturenames if isinstance(item, pytest.Function) else [])
+        Scope.current.check()
+    return result
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
+    report = yield
+    if Scope.current and report.when != "teardown" and not report.passed:
+        Scope.current.forget_problems()
+        if report.failed and Scope.current.clusters:
+            report.sections.append(("Meridian's faults and requests", Scope.current.report()))
+    return report
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item) -> Iterator[None]:
+    with item.stash.get(HELD_SCOPE, contextlib.nullcontext()):
+        result = yield
+        if Scope.current:
+            Scope.current.check()
+    return result
+
+
+def _hold_scope(item: pytest.Item) -> Scope:
+    return item.stash.setdefault(HELD_SCOPE, contextlib.ExitStack()).enter_context(Scope.hold())
+
+
+def _claim(scope: Scope, fixtures: list[str]) -> None:
+    for name, kind in CHOOSERS.items():
+        if name in fixtures:
+            scope.claim(kind)
+
+
+def _join(request: pytest.FixtureRequest, needs_cluster: bool = True) -> Scope:
+    """Gives the test its cluster, and sets the environment, which another fixture may have changed since."""
+    scope, monkeypatch = _hold_scope(request.node), request.getfixturevalue("monkeypatch")
+    _claim(scope, [*request.fixturenames, request.fixturename])
+    if scope.kind is None and needs_cluster:
+        scope.claim(ClusterKind.SHARED)
+    if scope.kind is ClusterKind.FRESH:
+        mock_kms.source.enter(request.getfixturevalue("kms_account"), monkeypatch)
+        return scope
+    if scope.kind is ClusterKind.SHARED and not scope.clusters:
+        cluster = request.getfixturevalue("kms_cluster")
+        cluster.control("DELETE", "/v1/calls")
+        chaos = cluster.renew_chaos()
+        scope.add(cluster)
+        # Otherwise that fixture does it, before the test's earlier fixtures clean up.
+        request.addfinalizer(lambda: chaos.fault_ids and "kms_chaos" not in request.fixturenames and chaos.undo())
+    scope.set_environment(monkeypatch)
+    return scope
+
+
+class _LaterChaos:
+    """The `chaos` of a cluster that the test has yet to start."""
+
+    def __init__(self, scope: Scope):
+        self._scope = scope
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        return getattr(self._scope.cluster().chaos, name)
 
 
 def _asked_for(config) -> dict:
@@ -81,71 +182,79 @@ def _asked_for(config) -> dict:
 
 def _start(config, **changes) -> Cluster:
     try:
-        return Cluster(**{**_asked_for(config), **changes})
+        cluster = Cluster(**{**_asked_for(config), **changes})
+        cluster_endpoints.add(cluster.endpoint)
+        return cluster
     except BinaryNotFound as error:
         missing = str(error)
     # Outside of the `except`, so that the report shows what to do and nothing else.
     pytest.fail(missing, pytrace=False)
 
 
+@pytest.fixture(autouse=True)
+def _kms_scope(request: pytest.FixtureRequest) -> None:
+    """Runs before the project's own fixtures, so that their requests find the cluster too."""
+    if not FIXTURES.isdisjoint(request.fixturenames):
+        _join(request, needs_cluster=False)
+
+
 @pytest.fixture(scope="session")
 def kms_cluster(pytestconfig):
-    """The cluster of this test run: real Regions on free ports, gone at the end of the run."""
-    with _start(pytestconfig) as cluster:
+    """The shared cluster of this test run: real Regions on free ports, gone at the end of the run."""
+    with contextlib.closing(_start(pytestconfig)) as cluster:
+        pytestconfig.stash[SHARED_CLUSTER] = cluster
+        if Scope.current and not Scope.current.clusters:
+            Scope.current.lead_to(cluster)
         yield cluster
 
 
 @pytest.fixture
-def kms_client(kms_cluster):
+def kms_client(request):
     """`kms_client("eu-west-1")` is a boto3 KMS client of that Region, `kms_client()` of the first."""
-    return kms_cluster.client
+    scope = _join(request)
+    return lambda *arguments, **options: scope.cluster().client(*arguments, **options)
 
 
 @pytest.fixture
-def kms_chaos(kms_cluster):
-    """Faults of the cluster. Whatever the test breaks is whole again before the next test begins."""
-    chaos = Chaos(kms_cluster)
-    yield chaos
-    chaos.undo()
+def kms_chaos(request):
+    """Faults of the test's cluster. Whatever the test breaks is whole again before the next test begins."""
+    scope = _join(request)
+    yield _LaterChaos(scope) if scope.kind is ClusterKind.OWN else scope.cluster().chaos
+    # The others are reset or deleted, unless a block outlasts the test.
+    if scope.kind is ClusterKind.SHARED or mock_kms.is_open:
+        scope.cluster().chaos.undo()
 
 
 @pytest.fixture
-def kms_env(kms_cluster, monkeypatch):
-    """Code that makes its own AWS clients finds the cluster in its environment during this test."""
-    env = kms_cluster.env
-    for name, value in env.items():
-        monkeypatch.setenv(name, value)
-    return env
+def kms_env(request):
+    """The variables with which code that makes its own AWS clients finds the test's cluster."""
+    return _join(request).environment
 
 
 @pytest.fixture
-def kms_new_cluster(pytestconfig):
+def kms_new_cluster(request, pytestconfig, monkeypatch):
     """`kms_new_cluster(nodes=3)` starts a cluster for this test alone, for what cannot be undone, such as time."""
-    started = []
+    scope = _join(request)
 
     def start(**changes) -> Cluster:
-        started.append(_start(pytestconfig, **changes))
-        return started[-1]
+        scope.add(_start(pytestconfig, **changes))
+        scope.set_environment(monkeypatch)
+        return scope.clusters[-1]
 
     yield start
-    for cluster in started:
+    for cluster in list(scope.clusters):
+        scope.remove(cluster)
         cluster.close()
 
 
-@pytest.fixture(scope="session")
-def _kms_resettable(pytestconfig: pytest.Config) -> Iterator[ResettableCluster]:
-    regions = _asked_for(pytestconfig).get("regions", INITIAL_REGIONS)
-    with _start(pytestconfig, regions=regions, add_regions=True) as cluster:
-        yield ResettableCluster(cluster)
-
-
 @pytest.fixture
-def kms_account(pytestconfig: pytest.Config) -> str:
+def kms_account() -> str:
     """The account id of `kms_fresh`. Override this fixture to use another one in some tests."""
-    return pytestconfig.getoption("--meridian-account") or pytestconfig.getini("meridian_account") or DEFAULT_ACCOUNT
+    return mock_kms.account
 
 
 @pytest.fixture
-def kms_fresh(_kms_resettable: ResettableCluster, kms_account: str, monkeypatch: pytest.MonkeyPatch) -> FreshKms:
-    """An empty KMS in every Region. AWS clients that are created during the test use it."""
-    return FreshKms(_kms_resettable, kms_account, monkeypatch)
+def kms_fresh(request: pytest.FixtureRequest, kms_account: str) -> FreshKms:
+    """An empty KMS in every Region, to which the test's AWS clients are redirected."""
+    _join(request)
+    return mock_kms.source.holder

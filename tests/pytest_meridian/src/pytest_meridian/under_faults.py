@@ -11,6 +11,12 @@ from typing import Any
 import boto3
 import pytest
 
+from pytest_meridian.cluster import CREDENTIALS
+from pytest_meridian.fresh import mock_kms
+from pytest_meridian.redirect import cluster_endpoints
+from pytest_meridian.roles import assume_new_role
+from pytest_meridian.scope import ClusterKind, Scope
+
 # Takes a JSON list: a file and the id of a test in it, or nothing for all tests.
 SELECTION = "--meridian-faults-selection"
 RESULTS_NAME = ".meridian-faults.json"
@@ -21,7 +27,7 @@ class SharedKms(types.SimpleNamespace):
     """Stands in for `kms_fresh`."""
 
     def __getattr__(self, name: str) -> Any:
-        if name in ("cluster", "chaos"):
+        if name in ("cluster", "chaos", "calls"):
             pytest.skip(OWN_CLUSTER)
         raise AttributeError(name)
 
@@ -33,6 +39,8 @@ class UnderFaults:
         self.config = config
         self.environment = {name: value for name, value in os.environ.items() if name.startswith("AWS_")}
         self.endpoint = self.environment["AWS_ENDPOINT_URL_KMS"]
+        cluster_endpoints.add(self.endpoint)
+        self.account = mock_kms.account
         self.results: dict[str, dict[str, Any]] = {}
         self.selected = None
         # The parent process reports, and decides when to stop.
@@ -42,7 +50,22 @@ class UnderFaults:
             config.args[:] = [path]
 
     def client(self, region: str | None = None, service: str = "kms", **options: Any) -> Any:
+        if (policy := options.pop("policy", None)) is not None:
+            options |= assume_new_role(self.client, region or self.environment["AWS_REGION"], policy)
         return boto3.client(service, region, **{"endpoint_url": self.endpoint, **options})
+
+    def enter(self, account: str | None, monkeypatch: pytest.MonkeyPatch) -> SharedKms:
+        """Stands in for `ResettableCluster.enter`."""
+        with Scope.hold() as scope:
+            self.account = account or (self.account if scope.kind else mock_kms.account)
+            scope.claim(ClusterKind.FRESH)
+            self.lead(scope, CREDENTIALS | {"aws_access_key_id": self.account})
+            scope.set_environment(monkeypatch, self.environment)
+        return SharedKms(account=self.account, client=self.client)
+
+    def lead(self, scope: Scope, credentials: dict[str, str]) -> None:
+        has_emulator = self.environment.get("AWS_ENDPOINT_URL") == self.endpoint
+        scope.lead_to(SharedKms(endpoint=self.endpoint, credentials=credentials, has_emulator=has_emulator))
 
     def count_requests(self) -> int:
         with contextlib.closing(http.client.HTTPConnection(self.endpoint.removeprefix("http://"))) as connection:
@@ -69,6 +92,16 @@ class UnderFaults:
             if session.exitstatus == pytest.ExitCode.TESTS_FAILED:
                 session.exitstatus = pytest.ExitCode.OK
 
+    @pytest.fixture(autouse=True)
+    def _kms_scope(self) -> None:
+        if Scope.current and not Scope.current.kind:
+            # `meridian test` has given this process its environment, so clients keep their credentials.
+            self.lead(Scope.current, {})
+
+    @pytest.fixture
+    def kms_chaos(self) -> None:
+        pytest.skip(OWN_CLUSTER)
+
     @pytest.fixture
     def kms_client(self) -> Any:
         return self.client
@@ -79,9 +112,7 @@ class UnderFaults:
 
     @pytest.fixture
     def kms_fresh(self, kms_account: str, monkeypatch: pytest.MonkeyPatch) -> SharedKms:
-        monkeypatch.setenv("AWS_ACCESS_KEY_ID", kms_account)
-        monkeypatch.setattr(boto3, "DEFAULT_SESSION", None)
-        return SharedKms(account=kms_account, client=self.client)
+        return self.enter(kms_account, monkeypatch)
 
     @pytest.fixture(scope="session")
     def kms_cluster(self) -> None:

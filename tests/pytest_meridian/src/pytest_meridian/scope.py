@@ -1,0 +1,154 @@
+"""The cluster of the running test, on which all fixtures, clients and child processes act."""
+
+import contextlib
+import enum
+import os
+from collections.abc import Iterator
+from typing import ClassVar, NoReturn
+
+import boto3
+import botocore.loaders
+import pytest
+
+from pytest_meridian.cluster import CREDENTIALS, CachingLoader, Cluster, ClusterError
+from pytest_meridian.redirect import SERVICES, Destination, Redirection, cluster_endpoints
+
+# Nothing can listen on port 0.
+NO_CLUSTER = {f"AWS_ENDPOINT_URL_{service.upper()}": "http://127.0.0.1:0" for service in SERVICES}
+# These lead away from the cluster, spoil its credentials, or make an SDK refuse its endpoint.
+REMOVED_VARIABLES = (
+    *("AWS_PROFILE", "AWS_DEFAULT_PROFILE", "AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN", "AWS_CREDENTIAL_EXPIRATION"),
+    *("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "AWS_USE_FIPS_ENDPOINT", "AWS_USE_DUALSTACK_ENDPOINT"),
+)
+MAX_PRINTED_CALLS = 50
+
+
+class ClusterKind(enum.Enum):
+    FRESH = "`kms_fresh` or `mock_kms`"
+    SHARED = "the shared `kms_cluster`"
+    OWN = "`kms_new_cluster`"
+
+
+class Scope:
+    """Lasts for a test that uses Meridian, or for a `with mock_kms()` block. Those that overlap share one scope."""
+
+    current: ClassVar["Scope | None"] = None
+
+    def __init__(self) -> None:
+        self.kind: ClusterKind | None = None
+        self.clusters: list[Cluster] = []
+        #: What `kms_env` yields. It follows a cluster that starts later.
+        self.environment: dict[str, str] = {}
+        self.holders = 0
+        self._refusals: list[str] = []
+        self._patches = pytest.MonkeyPatch()
+        self.redirection = Redirection(self._patches, self._refuse)
+        self._patches.setattr(botocore.loaders, "Loader", CachingLoader)
+
+    @classmethod
+    @contextlib.contextmanager
+    def hold(cls) -> Iterator["Scope"]:
+        scope = cls.current = cls.current or cls()
+        scope.holders += 1
+        try:
+            yield scope
+        finally:
+            scope.holders -= 1
+            if not scope.holders:
+                cls.current = None
+                scope._patches.undo()
+
+    def claim(self, kind: ClusterKind) -> None:
+        if self.kind not in (None, kind):
+            pytest.fail(
+                f"a test has one cluster, but this one mixes {self.kind.value} with {kind.value}. Remove one of them."
+                " `kms_client`, `kms_chaos` and `kms_env` use the shared cluster unless the test already has another.",
+                pytrace=False,
+            )
+        self.kind = kind
+
+    def add(self, cluster: Cluster) -> None:
+        self.clusters.append(cluster)
+        cluster.unchecked_faults.clear()
+        self.lead_to(cluster if len(self.clusters) == 1 else None)
+
+    def remove(self, cluster: Cluster) -> None:
+        self.clusters.remove(cluster)
+        self.lead_to(None)
+
+    def lead_to(self, destination: Destination | None) -> None:
+        self.redirection.destination = destination
+        self.redirection.replaces_placeholders = self.kind is ClusterKind.FRESH
+        if destination:
+            cluster_endpoints.add(destination.endpoint)
+
+    def cluster(self) -> Cluster:
+        if len(self.clusters) != 1:
+            self._refuse("the command")
+        return self.clusters[0]
+
+    def set_environment(self, monkeypatch: pytest.MonkeyPatch, variables: dict[str, str] | None = None) -> None:
+        """Leads new clients and child processes to the cluster, or to nothing while there is not exactly one."""
+        destination = self.redirection.destination
+        if variables is None:
+            variables = self.clusters[0].variables if len(self.clusters) == 1 else NO_CLUSTER
+        keys = destination.credentials if destination else CREDENTIALS
+        variables = variables | {name.upper(): value for name, value in keys.items()}
+        removed = [*REMOVED_VARIABLES, *self.environment]
+        if destination and destination.has_emulator:
+            # A service's own variable wins over the emulator's AWS_ENDPOINT_URL.
+            removed += [name for name in os.environ if name.startswith("AWS_ENDPOINT_URL_")]
+        for name in removed:
+            monkeypatch.delenv(name, raising=False)
+        for name, value in variables.items():
+            monkeypatch.setenv(name, value)
+        self.environment.clear()
+        self.environment.update(variables)
+        direct = os.environ.get("no_proxy") or os.environ.get("NO_PROXY") or ""
+        if not {"*", "127.0.0.1"} & set(direct.split(",")):
+            for name in ("no_proxy", "NO_PROXY"):
+                monkeypatch.setenv(name, f"{direct},127.0.0.1".lstrip(","))
+        # boto3's default session keeps the credentials and the Region that it has seen first.
+        monkeypatch.setattr(boto3, "DEFAULT_SESSION", None)
+
+    def check(self) -> None:
+        """Fails a test that has passed without testing what it says."""
+        problems = [*self._refusals, *(line for cluster in self.clusters for line in cluster.chaos.unmatched())]
+        self.forget_problems()
+        if problems:
+            pytest.fail("\n".join(problems), pytrace=False)
+
+    def forget_problems(self) -> None:
+        self._refusals.clear()
+        for cluster in self.clusters:
+            cluster.unchecked_faults.clear()
+
+    def report(self) -> str:
+        """Lists the test's faults and requests."""
+        lines = []
+        for cluster in self.clusters:
+            try:
+                faults, calls = cluster.chaos.injected(), cluster.calls()
+            except (OSError, ClusterError) as error:
+                lines.append(f"cannot list the faults and requests of {cluster}: {error}")
+                continue
+            for fault in faults:
+                counts = [f", {fault[name]} {name}" for name in ("matches", "hits") if fault.get(name) is not None]
+                lines.append(f"fault {fault['id']}: {fault['description']}{''.join(counts)}")
+            lines.append(f"{len(calls)} KMS requests" + (", the last ones:" if len(calls) > MAX_PRINTED_CALLS else ""))
+            for call in calls[-MAX_PRINTED_CALLS:]:
+                result = call["error"] or call["status"] or "no response"
+                words = [call["region"], call["operation"], call["key"], result, call["fault"] and f"({call['fault']})"]
+                lines.append("  " + " ".join(str(word) for word in words if word))
+        return "\n".join(lines)
+
+    def _refuse(self, what: str) -> NoReturn:
+        why = "has several clusters. Use the `client` and `chaos` of one of them"
+        if not self.clusters:
+            why = (
+                "has no cluster at this point. Start it first; in a fixture that outlasts the test, depend on"
+                " `kms_cluster` or use `with mock_kms():`"
+            )
+        # Also kept, because the program may catch the exception, or meet it in a thread.
+        self._refusals.append(f"{what} was not sent, because the test {why}.")
+        pytest.fail(self._refusals[-1])

@@ -1,0 +1,249 @@
+"""A test has one cluster, and none of its requests goes elsewhere."""
+
+import os
+import pathlib
+import socketserver
+import threading
+import xml.etree.ElementTree
+
+import pytest
+
+from harness import emulator, settings
+from harness.services import emulator_command
+
+AMBIGUOUS = "a test has one cluster"
+# In a folder of its own, because it pins another botocore than tests/requirements.txt.
+AIOBOTOCORE = (
+    "aiobotocore==4.0.0 botocore==1.45.11 aiohttp==3.14.5 aiohappyeyeballs==2.7.1 aioitertools==0.13.0 "
+    "aiosignal==1.4.0 attrs==26.2.0 frozenlist==1.8.0 idna==3.22 multidict==7.3.0 propcache==0.5.4 "
+    "typing_extensions==4.16.0 wrapt==2.5.2 yarl==1.25.1"
+)
+
+
+@pytest.fixture
+def aws(monkeypatch, tmp_path):
+    """A developer's shell, in which every way leads to a stand-in for AWS. Yields the requests that it has received."""
+    received = []
+
+    class StandIn(socketserver.BaseRequestHandler):
+        def handle(self):
+            received.append(self.request.recv(1 << 16))
+            self.request.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}")
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), StandIn) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        url = f"http://127.0.0.1:{server.server_address[1]}"
+        keys = f"aws_access_key_id = AKIA{'P' * 16}\naws_secret_access_key = real"
+        (tmp_path / "config").write_text(f"[profile work]\nregion = eu-west-1\nendpoint_url = {url}\n{keys}\n")
+        for name in [name for name in os.environ if name.upper().startswith("AWS_") or name.upper().endswith("_PROXY")]:
+            monkeypatch.delenv(name)
+        variables = dict.fromkeys(["STAND_IN", "AWS_ENDPOINT_URL_KMS", "HTTP_PROXY", "HTTPS_PROXY"], url)
+        variables |= {"AWS_CONFIG_FILE": tmp_path / "config", "AWS_SHARED_CREDENTIALS_FILE": os.devnull}
+        variables |= {"AWS_PROFILE": "work", "AWS_SESSION_TOKEN": "real", "AWS_EC2_METADATA_DISABLED": "true"}
+        variables |= {"AWS_CREDENTIAL_EXPIRATION": "2001-01-01T00:00:00Z"}
+        for name, value in variables.items():
+            monkeypatch.setenv(name, str(value))
+        yield received
+        server.shutdown()
+
+
+def failures(pytester, *flags):
+    """Returns the name of each test, with its failure or None."""
+    pytester.runpytest_subprocess("--junitxml=report.xml", "--tb=short", *flags)
+    cases = xml.etree.ElementTree.parse(pytester.path / "report.xml").iter("testcase")
+    return {case.get("name"): "".join(problem.text for problem in case) or None for case in cases}
+
+
+def test_every_pair_of_fixtures_has_one_cluster_or_is_refused(pytester, aws):
+    pytester.makepyfile((pathlib.Path(__file__).parent / "inner_pairs.py").read_text())
+    results = failures(pytester, "-n", "2", "--meridian-regions=us-east-1")
+    assert aws == []
+    assert len(results) == 36
+    for name, failure in results.items():
+        ways = set(name.split("__")[1:])
+        is_fresh = bool(ways & {"decorator", "block", "kms_fresh"})
+        # Fixtures are set up before the test's body, so they have chosen the shared cluster before the block begins.
+        is_shared = "kms_cluster" in ways or ("block" in ways and bool(ways & {"kms_client", "kms_chaos", "kms_env"}))
+        if is_fresh + is_shared + ("kms_new_cluster" in ways) > 1:
+            assert AMBIGUOUS in (failure or ""), name
+        else:
+            assert failure is None, name
+
+
+def test_a_request_that_has_no_cluster_fails_its_test_even_if_the_error_is_swallowed(pytester, aws):
+    pytester.makepyfile(
+        """
+        import boto3, contextlib, pytest
+        from pytest_meridian import mock_kms
+
+        KMS = boto3.client("kms")
+
+        def request():
+            with contextlib.suppress(BaseException):
+                KMS.list_keys()
+
+        @pytest.fixture(scope="module")
+        def early():
+            request()
+
+        @mock_kms
+        def test_fixture_of_a_wider_scope(early): pass
+
+        def test_before_the_start(kms_new_cluster):
+            request()
+
+        def test_two_clusters(kms_new_cluster):
+            for _ in range(2):
+                kms_new_cluster(regions=["us-east-1"]).client().list_keys()
+            request()
+        """
+    )
+    results = failures(pytester)
+    assert aws == [] and len(results) == 3
+    assert all("kms:ListKeys was not sent" in (failure or "") for failure in results.values()), results
+
+
+def test_clients_keep_the_address_and_the_identity_that_the_test_gave_them(pytester, aws):
+    pytester.makepyfile(
+        """
+        import boto3, functools, os, pytest
+        from pytest_meridian import mock_kms
+
+        OTHER = boto3.client("kms", endpoint_url=os.environ["STAND_IN"])
+
+        @functools.cache
+        def cached():
+            return boto3.client("sts", endpoint_url=os.environ["AWS_ENDPOINT_URL_STS"])
+
+        def account(client):
+            return client.get_caller_identity()["Account"]
+
+        def test_shared(kms_env, kms_client):
+            OTHER.list_keys()
+            assert account(cached()) == "000000000000"
+            second = kms_client(None, "sts", aws_access_key_id="second", aws_secret_access_key="second")
+            assert account(second) == "111111111111"
+            with pytest.raises(Exception, match="Signature"):
+                kms_client(aws_secret_access_key="wrong").list_keys()
+
+        @pytest.mark.parametrize("kms_account", ["222222222222", "333333333333"])
+        def test_a_client_of_an_earlier_test(kms_fresh, kms_account):
+            assert account(cached()) == kms_account
+
+        class TestBlockOfAFixture:
+            @pytest.fixture(scope="class")
+            def key(self):
+                with mock_kms():
+                    yield boto3.client("kms").create_key()["KeyMetadata"]["KeyId"]
+
+            @mock_kms()
+            def test_decorated(self, key):
+                boto3.client("kms").describe_key(KeyId=key)
+
+            def test_follows(self, key, kms_client):
+                kms_client().describe_key(KeyId=key)
+
+        def test_blocks_begin_empty_and_leave_nothing():
+            before = dict(os.environ)
+            for _ in range(2):
+                with mock_kms() as kms:
+                    assert kms.client().list_keys()["Keys"] == []
+                    kms.client().create_key()
+            assert os.environ == before
+        """
+    )
+    pytester.runpytest_subprocess("--meridian-regions=us-east-1").assert_outcomes(passed=6)
+    assert len(aws) == 1 and b"AKIAPPPP" in aws[0]
+
+
+@pytest.fixture(scope="module")
+def aiobotocore():
+    """Of a wider scope than `aws`, whose proxy would keep pip from its index."""
+    emulator.install(AIOBOTOCORE, settings.ROOT / "target" / "aiobotocore")
+    return settings.ROOT / "target" / "aiobotocore"
+
+
+def test_aiobotocore_is_redirected(pytester, aiobotocore, aws, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", str(aiobotocore), prepend=os.pathsep)
+    pytester.makepyfile(
+        """
+        import asyncio, contextlib
+        from aiobotocore.session import get_session
+        from pytest_meridian import mock_kms
+
+        def test():
+            async def run():
+                async with get_session().create_client("kms", "us-east-1") as early:
+                    with mock_kms() as kms:
+                        async with get_session().create_client("kms") as late:
+                            for client in (early, late):
+                                await client.create_key()
+                        assert len(kms.client().list_keys()["Keys"]) == 2
+            asyncio.run(run())
+        """
+    )
+    pytester.runpytest_subprocess().assert_outcomes(passed=1)
+    assert aws == []
+
+
+@pytest.fixture(scope="module")
+def ministack(tmp_path_factory):
+    return emulator_command("ministack", tmp_path_factory.mktemp("ministack"))
+
+
+def test_with_an_emulator_early_clients_of_other_services_are_redirected(pytester, ministack, aws):
+    pytester.makepyfile(
+        """
+        import boto3
+        from botocore.config import Config
+
+        S3 = boto3.client("s3", "us-east-1", config=Config(ignore_configured_endpoint_urls=True))
+
+        def test(kms_fresh):
+            S3.create_bucket(Bucket="early")
+            S3.put_object(Bucket="early", Key="a/b c", Body=b"x", ServerSideEncryption="aws:kms")
+            assert kms_fresh.client(None, "s3").get_object(Bucket="early", Key="a/b c")["Body"].read() == b"x"
+        """
+    )
+    pytester.runpytest_subprocess(f"--meridian-emulator={ministack}").assert_outcomes(passed=1)
+    assert aws == []
+
+
+def test_a_fault_that_no_request_matches_fails_its_test(pytester, aws):
+    pytester.makepyfile(
+        """
+        import pytest, unittest
+        from pytest_meridian import Chaos, mock_kms
+
+        def test_missed(kms_fresh):
+            kms_fresh.chaos.fail_calls("Decrypt", error="KMSInternalException")
+            kms_fresh.client().list_keys()
+            kms_fresh.chaos.heal()
+
+        def test_missed_in_a_block():
+            with mock_kms() as kms:
+                Chaos(kms.cluster).inject("fail-calls", silence=True)
+
+        @mock_kms
+        class Case(unittest.TestCase):
+            def test_missed_in_a_test_case(self):
+                with mock_kms() as kms:
+                    kms.chaos.fail_calls(silence=True)
+
+        def test_may_miss(kms_chaos):
+            kms_chaos.fail_calls(silence=True, may_miss=True)
+
+        def test_matched_without_a_hit(kms_chaos, kms_client, kms_cluster):
+            fault = kms_chaos.fail_calls("ListKeys", silence=True, share_percent=0.0001, seed=1)
+            kms_client().list_keys()
+            assert kms_chaos.hits(fault) == 0
+            assert [call["operation"] for call in kms_cluster.calls()] == ["ListKeys"]
+
+        def test_calls_are_those_of_this_test(kms_cluster):
+            assert kms_cluster.calls() == []
+        """
+    )
+    result = pytester.runpytest_subprocess("--meridian-regions=us-east-1", "-rf")
+    result.assert_outcomes(passed=3, failed=3)
+    result.stdout.fnmatch_lines(["*no request matched*Decrypt*may_miss*", "fault 1: KMSInternal*", "*ListKeys*200*"])
+    assert result.stdout.str().count("::test_missed") == 3
