@@ -106,6 +106,11 @@ impl CallFault {
         self.with("flap", &format!("{}ms", interval.as_millis()))
     }
 
+    /// Lets the test pass although no request matches the fault.
+    pub fn may_miss(self) -> Self {
+        Self(self.0.may_miss())
+    }
+
     /// Makes the choices of [`Self::share`] repeatable.
     pub fn seed(self, seed: u64) -> Self {
         self.with("seed", &seed.to_string())

@@ -1,6 +1,7 @@
 //! A running cluster, and what tests talk to.
 
 use aws_sdk_kms::{Client, config::Builder as ConfigBuilder};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use std::{collections::BTreeMap, ffi::OsStr, fmt, path::Path, time::Duration};
 
@@ -19,9 +20,11 @@ const READY_LIMIT: Duration = Duration::from_secs(90);
 /// Regions of real processes on free ports of this machine. Dropping it ends them and deletes their
 /// data.
 pub struct Cluster {
-    supervisor: Supervisor,
+    pub(crate) supervisor: Supervisor,
     endpoint: String,
     pub(crate) regions: Vec<String>,
+    /// The faults that a request must have matched when the test ends.
+    pub(crate) unchecked_faults: Mutex<Vec<u64>>,
 }
 
 impl Cluster {
@@ -35,6 +38,7 @@ impl Cluster {
             supervisor,
             endpoint: announced.endpoint,
             regions,
+            unchecked_faults: Mutex::default(),
         }
     }
 
@@ -72,7 +76,20 @@ impl Cluster {
 
     /// The environment in which other programs, such as the aws CLI, find the cluster.
     pub async fn env(&self) -> Result<BTreeMap<String, String>, Error> {
-        self.ask(&["local", "env"]).await
+        let mut variables: BTreeMap<String, String> = self.ask(&["local", "env"]).await?;
+        // A child inherits the shell's values of these, which a map cannot remove.
+        let neutral = [
+            ("AWS_PROFILE", "default"),
+            ("AWS_DEFAULT_PROFILE", "default"),
+            ("AWS_SESSION_TOKEN", ""),
+            ("AWS_SECURITY_TOKEN", ""),
+            ("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "false"),
+        ];
+        let inherited = neutral
+            .into_iter()
+            .filter(|(name, _)| std::env::var_os(name).is_some());
+        variables.extend(inherited.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        Ok(variables)
     }
 
     /// The cluster's directory: configuration, nodes' logs, data. It goes with the cluster, unless

@@ -41,6 +41,20 @@ pub(crate) async fn ask<T: DeserializeOwned>(
     })
 }
 
+/// Returns the output of a command, or why it failed. For `Drop`, which cannot await.
+pub(crate) fn run_blocking(supervisor: &Supervisor, arguments: &[&str]) -> Result<String, String> {
+    let output = std::process::Command::new(&supervisor.binary)
+        .args(arguments)
+        .arg("--data-dir")
+        .arg(supervisor.data_dir())
+        .output()
+        .map_err(|error| format!("cannot run `meridian {}`: {error}", shown(arguments)))?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    }
+}
+
 fn shown(arguments: &[impl AsRef<OsStr>]) -> String {
     arguments
         .iter()

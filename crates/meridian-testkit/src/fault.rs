@@ -16,7 +16,10 @@ use crate::{cluster::Cluster, error::Error};
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
-pub struct Fault(Vec<String>);
+pub struct Fault {
+    words: Vec<String>,
+    must_match: bool,
+}
 
 /// A fault that is active, or has ended.
 #[derive(Debug, Clone, Deserialize)]
@@ -30,20 +33,34 @@ pub struct InjectedFault {
     pub description: String,
     /// The requests or transmissions that it has affected, if they are counted.
     pub hits: Option<u64>,
+    /// The requests that a fault of `fail-calls` has selected, whether or not it affected them.
+    pub matches: Option<u64>,
     /// `false` once it is healed, replaced or used up.
     pub active: bool,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct FaultList {
+    pub(crate) faults: Vec<InjectedFault>,
 }
 
 impl Fault {
     /// Names the command, and its positional arguments.
     pub fn new(command: &str, arguments: &[&str]) -> Self {
-        Self(
-            ["local", command]
+        Self {
+            words: ["local", command]
                 .iter()
                 .chain(arguments)
                 .map(ToString::to_string)
                 .collect(),
-        )
+            must_match: command == "fail-calls",
+        }
+    }
+
+    /// Lets the test pass although no request matches this `fail-calls`.
+    pub fn may_miss(mut self) -> Self {
+        self.must_match = false;
+        self
     }
 
     /// Adds `--name=value`.
@@ -53,7 +70,7 @@ impl Fault {
 
     /// Adds `--name`.
     pub fn flag(mut self, name: &str) -> Self {
-        self.0.push(format!("--{name}"));
+        self.words.push(format!("--{name}"));
         self
     }
 }
@@ -65,19 +82,18 @@ impl Cluster {
         struct Injected {
             id: u64,
         }
-        let Fault(words) = fault.into();
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        Ok(self.ask::<Injected>(&words).await?.id)
+        let Fault { words, must_match } = fault.into();
+        let Injected { id } = self.ask(&words).await?;
+        self.unchecked_faults
+            .lock()
+            .extend(must_match.then_some(id));
+        Ok(id)
     }
 
     /// Lists the faults with their hits, oldest first, including those that have ended.
     pub async fn injected_faults(&self) -> Result<Vec<InjectedFault>, Error> {
-        #[derive(Deserialize)]
-        struct Listed {
-            faults: Vec<InjectedFault>,
-        }
         Ok(self
-            .ask::<Listed>(&["local", "faults", "--all"])
+            .ask::<FaultList>(&["local", "faults", "--all"])
             .await?
             .faults)
     }

@@ -156,7 +156,8 @@ impl Cluster {
     }
 
     /// Lets calls of clients fail, wait or go unanswered, until [`Cluster::heal`]. Calls meet it
-    /// through [`Cluster::client`], and not at a node's own port.
+    /// through [`Cluster::client`], and not at a node's own port. If none matches, dropping the
+    /// cluster panics.
     pub async fn fail_calls(&self, fault: CallFault) -> Result<(), Error> {
         self.inject(fault).await.map(drop)
     }

@@ -21,6 +21,7 @@ mod regions;
 mod source_tree;
 mod status;
 mod supervisor;
+mod verdict;
 mod wait;
 
 pub use aws_sdk_kms;
@@ -30,4 +31,5 @@ pub use cluster::Cluster;
 pub use error::Error;
 pub use fault::{Fault, InjectedFault};
 pub use status::{NodeStatus, RegionStatus, Status};
+pub use verdict::SeenCall;
 pub use wait::wait_until;

@@ -270,6 +270,53 @@ async fn calls_fail_before_and_after_their_effect() {
 }
 
 #[tokio::test]
+#[should_panic(expected = "no request matched fault 3 (silence  Decrypt)")]
+async fn a_fault_that_no_request_matches_fails_its_test() {
+    let cluster = cluster(&[US]).await;
+    let silence = |operation| CallFault::silence().operation(operation);
+    for fault in [silence("Sign").may_miss(), silence("ListKeys").skip(1)] {
+        cluster.fail_calls(fault).await.unwrap();
+    }
+    cluster.client(US).list_keys().send().await.unwrap();
+    let calls = cluster.calls().await.unwrap();
+    assert!(matches!(&calls[..], [call] if call.operation == "ListKeys"));
+    cluster.assert_faults_matched();
+    cluster.fail_calls(silence("Decrypt")).await.unwrap();
+}
+
+/// Runs another test of this binary in a developer's shell, in which every way leads to a stand-in.
+#[test]
+fn no_variable_leads_a_client_away_from_its_cluster() {
+    let aws = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    aws.set_nonblocking(true).unwrap();
+    let url = format!("http://{}", aws.local_addr().unwrap());
+    let addresses = [
+        "AWS_ENDPOINT_URL",
+        "AWS_ENDPOINT_URL_KMS",
+        "HTTP_PROXY",
+        "http_proxy",
+        "ALL_PROXY",
+    ];
+    let output = std::process::Command::new(std::env::current_exe().unwrap())
+        .args([
+            "--exact",
+            "faults::calls_fail_before_and_after_their_effect",
+        ])
+        .envs(addresses.map(|name| (name, &url)))
+        .envs(["AWS_PROFILE", "AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"].map(|name| (name, "work")))
+        .envs(["NO_PROXY", "no_proxy"].map(|name| (name, "")))
+        .env("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "true")
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("1 passed"), "{text}");
+    assert_eq!(
+        aws.accept().unwrap_err().kind(),
+        std::io::ErrorKind::WouldBlock
+    );
+}
+
+#[tokio::test]
 async fn a_multi_region_key_is_usable_at_once_under_eventual_consistency() {
     let cluster = cluster(&[US, EU]).await;
     for options in [&["--requests=3"][..], &["--delay=500ms", "--alternate"]] {
@@ -382,7 +429,7 @@ async fn every_fault_option_can_be_set() {
         }
         let mut described = Vec::new();
         for fault in same.map(Fault::from).into_iter().chain([fault]) {
-            let id = cluster.inject(fault).await.unwrap();
+            let id = cluster.inject(fault.may_miss()).await.unwrap();
             cluster.heal_fault(id).await.unwrap();
             let listed = cluster.injected_faults().await.unwrap().pop().unwrap();
             assert!(listed.id == id && !listed.active, "{listed:?}");
