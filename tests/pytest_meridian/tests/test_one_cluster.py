@@ -156,6 +156,34 @@ def test_clients_keep_the_address_and_the_identity_that_the_test_gave_them(pytes
     assert len(aws) == 1 and b"AKIAPPPP" in aws[0]
 
 
+def test_the_decorator_also_covers_what_pytest_does_not_run(pytester, aws):
+    script = pytester.makepyfile(
+        """
+        import asyncio, boto3, unittest
+        from pytest_meridian import mock_kms
+
+        KMS = boto3.client("kms", "us-east-1")
+
+        class Case(unittest.TestCase):
+            def setUp(self):
+                KMS.create_key()
+
+            def test(self):
+                assert len(KMS.list_keys()["Keys"]) == 1
+
+        async def coroutine():
+            KMS.create_key()
+
+        Case = mock_kms(Case)
+        mock_kms(lambda: KMS.create_key())()
+        asyncio.run(mock_kms(coroutine)())
+        unittest.main()
+        """
+    )
+    assert pytester.runpython(script).ret == 0
+    assert aws == []
+
+
 @pytest.fixture(scope="module")
 def aiobotocore():
     """Of a wider scope than `aws`, whose proxy would keep pip from its index."""

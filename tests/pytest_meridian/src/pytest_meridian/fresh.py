@@ -2,8 +2,11 @@
 
 import atexit
 import contextlib
+import functools
+import inspect
 import re
 import sys
+import unittest
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -103,7 +106,13 @@ class MockKms:
         return bool(self._blocks)
 
     def __call__(self, test: Any = None) -> Any:
-        return self if test is None else pytest.mark.usefixtures("kms_fresh")(test)
+        if test is None:
+            return self
+        if inspect.isfunction(test):
+            test = self._in_block(test)
+        elif inspect.isclass(test) and issubclass(test, unittest.TestCase):
+            test.run = self._in_block(test.run)  # type: ignore[method-assign]
+        return pytest.mark.usefixtures("kms_fresh")(test)
 
     def __enter__(self) -> Any:
         block = self._block()
@@ -113,6 +122,29 @@ class MockKms:
 
     def __exit__(self, *error: Any) -> None:
         self._blocks.pop().__exit__(*error)
+
+    def _in_block(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """The mark alone has no effect on a helper, or under another test runner."""
+
+        def block() -> contextlib.AbstractContextManager[Any]:
+            is_covered = Scope.current and Scope.current.kind is ClusterKind.FRESH
+            return contextlib.nullcontext() if is_covered else self._block()
+
+        def call(*args: Any, **kwargs: Any) -> Any:
+            with block():
+                return function(*args, **kwargs)
+
+        async def call_async(*args: Any, **kwargs: Any) -> Any:
+            with block():
+                return await function(*args, **kwargs)
+
+        def iterate(*args: Any, **kwargs: Any) -> Any:
+            with block():
+                return (yield from function(*args, **kwargs))
+
+        if inspect.isgeneratorfunction(function):
+            return functools.wraps(function)(iterate)
+        return functools.wraps(function)(call_async if inspect.iscoroutinefunction(function) else call)
 
     @contextlib.contextmanager
     def _block(self) -> Iterator[Any]:
