@@ -155,6 +155,10 @@ fn iam_resources(f: &mut Fixture) -> Vec<(&'static str, String)> {
         ("RoleArn", arn("role/target")),
         ("OpenIDConnectProviderArn", arn("oidc-provider/id.example")),
     ]);
+    // Only a local cluster has instance profiles.
+    let refused = f.iam(&root(), Action::ListInstanceProfiles, &[]);
+    assert!(matches!(refused, Err(IamError::InvalidAction(_))));
+    f.settings.is_local = true;
     let mut made = None;
     for action in [
         Action::CreatePolicy,
@@ -179,10 +183,6 @@ fn borrowed<'a>(params: &'a [(&'static str, String)]) -> Vec<(&'static str, &'a 
 #[test]
 fn every_action_of_iam_sts_and_cloudtrail_has_its_condition_keys() {
     let mut f = Fixture::new();
-    // Only a local cluster has instance profiles.
-    let refused = f.iam(&root(), Action::ListInstanceProfiles, &[]);
-    assert!(matches!(refused, Err(IamError::InvalidAction(_))));
-    f.settings.is_local = true;
     let ann = caller(&mut f);
     let params = iam_resources(&mut f);
     let params = borrowed(&params);
