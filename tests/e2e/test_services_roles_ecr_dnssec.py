@@ -311,7 +311,9 @@ def test_other_repositories_are_adopted_or_counted(account):
     for name in names:
         with fails("KmsException", "DisabledException"):
             account.push(name)
-    account.push(account.repository(key[:-12] + "0" * 12, by=direct))
+    with fails("KmsException", "does not exist"):
+        account.push(account.repository(key[:-12] + "0" * 12, by=direct))
+    account.push(account.repository(direct("kms").create_key()["KeyMetadata"]["Arn"], by=direct))
     assert account.unchecked()["ecr:PutImage"] == 1
     if account.emulator == "ministack":
         urllib3.request("GET", f"{account.admin.endpoint}/v2/{names[0]}/manifests/latest")
