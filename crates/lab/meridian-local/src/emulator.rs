@@ -53,6 +53,7 @@ impl Cluster {
                 .map(|default| self.serving.account.unwrap_or(default)),
             is_strict: plan.strict,
             is_own_emulator: plan.command.is_some(),
+            starts_empty: plan.command.as_deref().is_some_and(is_moto),
             shares_key_ids: !plan.is_run_by_owner,
         })
     }
@@ -136,6 +137,13 @@ pub(crate) async fn keep_through_resets(
     )?)
 }
 
+fn is_moto(command: &str) -> bool {
+    let words = split(command).unwrap_or_default();
+    words
+        .iter()
+        .any(|it| Path::new(it).ends_with("moto_server") || it == "moto.server")
+}
+
 impl EmulatorProcess {
     fn spawn(text: &str, settings: &FrontSettings, front: &str, log: &Path) -> Result<Self, Error> {
         let port = settings.url.local_port().unwrap_or_default();
@@ -153,10 +161,8 @@ impl EmulatorProcess {
         let mut words = split(&text.replace("{port}", &port))
             .map_err(|it| ClusterError::EmulatorFailed(it.to_string()))?;
         // moto sends its functions and state machines to MOTO_PORT, even if it listens elsewhere.
-        let is_moto =
-            |word: &String| Path::new(word).ends_with("moto_server") || word == "moto.server";
         let mut moto_port = front.rsplit(':').next().unwrap_or_default();
-        match (text.contains("{port}"), words.iter().any(is_moto)) {
+        match (text.contains("{port}"), is_moto(text)) {
             (true, _) => {}
             (false, true) => words.extend(["-p".to_owned(), port.clone()]),
             (false, false) => moto_port = &port,

@@ -78,6 +78,9 @@ pub struct FrontSettings {
     pub is_strict: bool,
     /// Whether Meridian has started the emulator, and so has pointed its functions at the front.
     pub is_own_emulator: bool,
+    /// Whether the emulator has nothing to adopt at the start. Asking moto would load all its
+    /// services, which takes seconds.
+    pub starts_empty: bool,
     /// Whether CreateKey may be changed to take the emulator's id. Its retries then differ.
     pub shares_key_ids: bool,
 }
@@ -123,11 +126,15 @@ impl Front {
         cluster: Box<dyn Cluster>,
     ) -> Result<Arc<Self>, FileError> {
         let url = settings.url.clone();
+        let adoption = match settings.starts_empty {
+            true => Adoption::of_empty_emulator(),
+            false => Adoption::default(),
+        };
         Ok(Arc::new(Self {
             cluster,
             settings,
             drop_in: DropIn::default(),
-            adoption: Default::default(),
+            adoption: adoption.into(),
             emulator: Emulator::new(url.clone()),
             store: Store::open(directory)?,
             cache: Cache::default(),
