@@ -1,12 +1,14 @@
 """Who a request acts as, for every credential, caller's address and option of the gateway."""
 
 import collections
+import contextlib
 import http.client
 import itertools
 import json
 import re
 
 import pytest
+import urllib3
 from botocore.auth import SigV4Auth, SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
@@ -134,3 +136,14 @@ def test_the_option_warns_and_is_forgotten_and_the_account_stays(binary, tmp_pat
                 assert ("warning" in cluster.local("up", "--detach", *flags).stderr) == bool(flags)
                 assert (key in send(port, Case("remote", "", "header", HOME, "kms"), None)[1]) == bool(flags)
                 cluster.down()
+
+
+def test_motos_reset_returns_to_the_snapshot(binary, tmp_path):
+    cluster = Cluster(tmp_path / "data", regions=[HOME], nodes=1)
+    with contextlib.contextmanager(serve)(cluster, "--drop-in"):
+        kms, url = Caller(cluster.gateway(), "testing")("kms"), cluster.gateway() + "/moto-api/reset"
+        assert b"meridian local snapshot" in urllib3.request("POST", url).data
+        cluster.local("snapshot")
+        kms.create_key()
+        assert urllib3.request("POST", url).status == 200
+        assert kms.list_keys()["Keys"] == []

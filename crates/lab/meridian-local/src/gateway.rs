@@ -246,6 +246,9 @@ impl Gateway {
         if self.services.get().is_some() || self.placeholders.is_some() {
             drop(self.restarting.read().await);
         }
+        if let Some(response) = self.reset_without_front(&head, client).await {
+            return Ok(response.map(|body| Either::Right(full(body))));
+        }
         let front = self
             .services
             .get()

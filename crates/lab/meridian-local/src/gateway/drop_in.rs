@@ -12,9 +12,11 @@ use std::sync::Arc;
 
 use super::{Gateway, route, strangers::Client};
 use crate::{
+    control,
     conventions::plain_response,
     credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
     layout::Cluster,
+    protocol,
 };
 
 impl Cluster {
@@ -46,35 +48,39 @@ impl Gateway {
         })
     }
 
-    /// Serves an emulator's reset route where none runs. Its clients do not read the response, so
-    /// they would not notice a refusal.
-    async fn reset_without_front(&self, head: &Parts) -> Option<Response<Bytes>> {
-        // `local emulate` trusts everybody who reaches its ports.
-        let emulation = self
-            .emulation
-            .get()
-            .filter(|_| is_reset(head) && self.services.get().is_none())?;
-        if is_from_web_page(&head.headers) {
+    /// Serves an emulator's reset route in a drop-in that has no emulator.
+    pub(super) async fn reset_without_front(
+        &self,
+        head: &Parts,
+        client: Client,
+    ) -> Option<Response<Bytes>> {
+        let applies =
+            is_reset(head) && self.placeholders.is_some() && self.services.get().is_none();
+        let dir = &self.on_demand.get().filter(|_| applies)?.dir;
+        // A reset destroys keys, and any web page can send a POST to a loopback port.
+        if !client.is_trusted || is_from_web_page(&head.headers) {
             return Some(plain_response(StatusCode::FORBIDDEN));
         }
-        Some(match emulation.reset().await {
-            Ok(()) => Response::new(r#"{"status": "ok"}"#.into()),
+        let request = match self.emulation.get() {
+            Some(_) => protocol::Request::ResetEmulation,
+            None => protocol::Request::Reset,
+        };
+        Some(match control::request(dir, &request).await {
+            Ok(_) => Response::new(r#"{"status": "ok"}"#.into()),
             Err(error) => {
+                // moto's client does not read the response.
                 say_err!("meridian: warning: cannot reset: {}", error.explain());
                 error_response(head, Error::api(409, "ResetFailed", error.explain()))
             }
         })
     }
 
-    /// Serves the reset, health and init routes, and notes which services the other requests use.
+    /// Serves the health and init routes, and notes which services the other requests use.
     pub(super) async fn status_response(
         &self,
         head: &Parts,
         destination: &Destination,
     ) -> Option<Response<Bytes>> {
-        if let Some(response) = self.reset_without_front(head).await {
-            return Some(response);
-        }
         let status = self.status.get()?;
         if let Some(service) = &destination.service {
             if !route::is_own_client(&head.headers) {

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Gateway, pool::RegionPool, refusal::Refusal, route};
-use crate::{control, conventions::key_ids, error::Error, layout::DataDir, protocol};
+use crate::{conventions::key_ids, error::Error, layout::DataDir};
 use key_order::KeyOrder;
 use node_call::NodeCall;
 use saved_state::SavedState;
@@ -69,13 +69,6 @@ impl Emulation {
 
     pub(crate) fn set_stopped_regions(&self, regions: BTreeSet<Region>) {
         *self.stopped_regions.lock() = regions;
-    }
-
-    /// Resets as `meridian local reset` does.
-    pub(super) async fn reset(&self) -> Result<(), Error> {
-        control::request(&self.dir, &protocol::Request::ResetEmulation)
-            .await
-            .map(drop)
     }
 
     pub(crate) fn forget_administrators(&self) {

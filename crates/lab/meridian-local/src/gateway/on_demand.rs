@@ -10,7 +10,7 @@ use super::{Pools, refusal::Refusal, route};
 use crate::{layout::DataDir, regions::add_if_missing, snapshot::lock_layout};
 
 pub(super) struct OnDemand {
-    dir: DataDir,
+    pub(super) dir: DataDir,
     /// A Region is routed to before it serves.
     unfinished: Mutex<BTreeSet<Region>>,
 }

@@ -207,9 +207,8 @@ impl meridian_services::Cluster for GatewayLink {
         Box::pin(async move {
             let gateway = self.gateway.upgrade().ok_or(io::ErrorKind::NotConnected)?;
             let _held = gateway.restarting.write().await;
-            snapshot::reset_without_emulator(&self.dir, &self.dir.snapshot())
-                .await
-                .map_err(io::Error::other)
+            let reset = gateway.clone().reset(self.dir.clone());
+            reset.await.map_err(io::Error::other)
         })
     }
 }
