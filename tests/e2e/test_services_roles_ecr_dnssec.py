@@ -311,7 +311,9 @@ def test_other_repositories_are_adopted_or_counted(account):
     for name in names:
         with fails("KmsException", "DisabledException"):
             account.push(name)
-    account.push(account.repository(key[:-12] + "0" * 12, by=direct))
+    with fails("KmsException", "does not exist"):
+        account.push(account.repository(key[:-12] + "0" * 12, by=direct))
+    account.push(account.repository(direct("kms").create_key()["KeyMetadata"]["Arn"], by=direct))
     assert account.unchecked()["ecr:PutImage"] == 1
     if account.emulator == "ministack":
         urllib3.request("GET", f"{account.admin.endpoint}/v2/{names[0]}/manifests/latest")
@@ -334,6 +336,8 @@ def test_a_zone_is_signed_with_its_key_until_route_53_loses_that(account):
     assert state() == ("NOT_SIGNING", [])
     with fails("KeySigningKeyWithActiveStatusNotFound"):
         route53.enable_hosted_zone_dnssec(HostedZoneId=zone)
+    with fails("DNSSECNotFound"):
+        route53.disable_hosted_zone_dnssec(HostedZoneId=zone)
     account.kms.disable_key(KeyId=(disabled := account.signing_key(permission)))
     unusable = [disabled, account.signing_key(), account.key(permission), account.signing_key(permission, region=FAR)]
     for bad, by in [*((it, None) for it in unusable), (key, account.user("kms:DescribeKey", "kms:GetPublicKey"))]:
@@ -351,6 +355,9 @@ def test_a_zone_is_signed_with_its_key_until_route_53_loses_that(account):
     with fails("KeySigningKeyAlreadyExists", status=409):
         account.add_signing_key(zone, key, "second")
 
+    # Terraform does this for `signing_status = "NOT_SIGNING"`.
+    route53.disable_hosted_zone_dnssec(HostedZoneId=zone)
+    assert state() == ("NOT_SIGNING", ["ACTIVE"])
     route53.enable_hosted_zone_dnssec(HostedZoneId=zone)
     assert state() == ("SIGNING", ["ACTIVE"])
     with fails("KeySigningKeyInUse"):

@@ -131,6 +131,7 @@ fn iam_resources(f: &mut Fixture) -> Vec<(&'static str, String)> {
         ("RoleName", "target"),
         ("GroupName", "target"),
         ("PolicyName", "target"),
+        ("InstanceProfileName", "target"),
         ("Name", "target"),
         ("RoleSessionName", "session"),
         ("ExternalId", "external"),
@@ -154,6 +155,10 @@ fn iam_resources(f: &mut Fixture) -> Vec<(&'static str, String)> {
         ("RoleArn", arn("role/target")),
         ("OpenIDConnectProviderArn", arn("oidc-provider/id.example")),
     ]);
+    // Only a local cluster has instance profiles.
+    let refused = f.iam(&root(), Action::ListInstanceProfiles, &[]);
+    assert!(matches!(refused, Err(IamError::InvalidAction(_))));
+    f.settings.is_local = true;
     let mut made = None;
     for action in [
         Action::CreatePolicy,
@@ -161,6 +166,7 @@ fn iam_resources(f: &mut Fixture) -> Vec<(&'static str, String)> {
         Action::CreateRole,
         Action::CreateGroup,
         Action::CreateOpenIDConnectProvider,
+        Action::CreateInstanceProfile,
         Action::CreateAccessKey,
     ] {
         made = f.iam(&root(), action, &borrowed(&params)).unwrap();

@@ -2,17 +2,21 @@
 
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, request::Parts};
+use kms_os::say_err;
 use kms_types::Region;
 use meridian_services::{
     Destination, Error, Front, HostKind, Leniency, Placeholders, check_drop_in, error_response,
+    is_from_web_page, is_reset,
 };
 use std::sync::Arc;
 
 use super::{Gateway, route, strangers::Client};
 use crate::{
+    control,
     conventions::plain_response,
     credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
     layout::Cluster,
+    protocol,
 };
 
 impl Cluster {
@@ -41,6 +45,33 @@ impl Gateway {
         Some(Placeholders {
             region: region.unwrap_or(&placeholders.region).clone(),
             ..placeholders
+        })
+    }
+
+    /// Serves an emulator's reset route in a drop-in that has no emulator.
+    pub(super) async fn reset_without_front(
+        &self,
+        head: &Parts,
+        client: Client,
+    ) -> Option<Response<Bytes>> {
+        let applies =
+            is_reset(head) && self.placeholders.is_some() && self.services.get().is_none();
+        let dir = &self.on_demand.get().filter(|_| applies)?.dir;
+        // A reset destroys keys, and any web page can send a POST to a loopback port.
+        if !client.is_trusted || is_from_web_page(&head.headers) {
+            return Some(plain_response(StatusCode::FORBIDDEN));
+        }
+        let request = match self.emulation.get() {
+            Some(_) => protocol::Request::ResetEmulation,
+            None => protocol::Request::Reset,
+        };
+        Some(match control::request(dir, &request).await {
+            Ok(_) => Response::new(r#"{"status": "ok"}"#.into()),
+            Err(error) => {
+                // moto's client does not read the response.
+                say_err!("meridian: warning: cannot reset: {}", error.explain());
+                error_response(head, Error::api(409, "ResetFailed", error.explain()))
+            }
         })
     }
 
