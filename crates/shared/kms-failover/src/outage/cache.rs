@@ -35,8 +35,8 @@ pub enum CacheState {
     Unreached,
     /// One has, but the program still works without this job, which it ran before the outage.
     Unrepeated(KeyJob),
-    /// Nothing that the probes need is known to be missing, but a longer outage may show more. A job
-    /// has run only at the start, or every job has moved, but perhaps for a health check.
+    /// Nothing that the probes need is known to be missing, but a longer outage may show more.
+    /// A job has run only at the start, or every job has moved, but perhaps for a health check.
     Moved,
     Outlasted,
 }
