@@ -89,6 +89,15 @@ impl Cluster {
             .into_iter()
             .filter(|(name, _)| std::env::var_os(name).is_some());
         variables.extend(inherited.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        if variables.contains_key("AWS_PROFILE") || variables.contains_key("AWS_DEFAULT_PROFILE") {
+            // botocore refuses a named profile that no file has, even the default one.
+            let config = self.data_dir().join("aws-config");
+            std::fs::write(&config, "[default]\n").map_err(|source| Error::Io {
+                action: format!("write `{}`", config.display()),
+                source,
+            })?;
+            variables.insert("AWS_CONFIG_FILE".into(), config.display().to_string());
+        }
         Ok(variables)
     }
 

@@ -103,6 +103,54 @@ def test_a_request_that_has_no_cluster_fails_its_test_even_if_the_error_is_swall
     assert all("kms:ListKeys was not sent" in (failure or "") for failure in results.values()), results
 
 
+def test_a_projects_own_fixtures_reach_the_cluster_or_are_left_alone(pytester, aws):
+    pytester.makepyfile(
+        """
+        import boto3, pytest
+        from pytest_meridian import mock_kms
+        from pytest_meridian.scope import Scope
+
+        KMS = boto3.client("kms", "us-east-1")
+
+        @pytest.fixture(scope="module")
+        def key(kms_cluster):
+            key = KMS.create_key()["KeyMetadata"]["KeyId"]
+            yield key
+            KMS.schedule_key_deletion(KeyId=key)
+
+        @pytest.fixture
+        def keys():
+            return KMS.list_keys()["Keys"]
+
+        def test_a_module_fixture(key): pass
+
+        def test_a_fixture_before_ours(keys, kms_env):
+            assert len(keys) == 1
+
+        class TestInOneBlock:
+            @pytest.fixture(scope="class", autouse=True)
+            def block(self):
+                with mock_kms():
+                    yield
+
+            def test_with_a_fault(self, kms_fresh):
+                kms_fresh.chaos.fail_calls("ListKeys", error="KMSInternalException", may_miss=True)
+
+            def test_without_it(self, kms_fresh):
+                assert kms_fresh.client().list_keys()["Keys"] == []
+
+        class TestOwnName:
+            @pytest.fixture
+            def kms_client(self): pass
+
+            def test_last_without_meridian(self, kms_client):
+                assert Scope.current is None
+        """
+    )
+    results = failures(pytester, "--meridian-regions=us-east-1")
+    assert aws == [] and list(results.values()) == [None] * 5, results
+
+
 def test_clients_keep_the_address_and_the_identity_that_the_test_gave_them(pytester, aws):
     pytester.makepyfile(
         """

@@ -253,11 +253,16 @@ impl Gateway {
             .services
             .get()
             .filter(|_| !is_for_node && destination.is_for_emulator);
+        let is_reset = meridian_services::is_reset(&head);
         let request = Request::from_parts(head, body);
         Ok(match front {
-            Some(front) => Box::pin(self.handle_service(front, request, client))
-                .await?
-                .map(Either::Right),
+            Some(front) => {
+                let response = Box::pin(self.handle_service(front, request, client));
+                match is_reset {
+                    true => response.await?.map(Either::Right),
+                    false => self.until_reset(response).await?.map(Either::Right),
+                }
+            }
             None => self
                 .until_reset(Box::pin(self.handle(request, &destination, client, fixed)))
                 .await?

@@ -323,7 +323,7 @@ impl Context {
     }
 }
 
-/// Returns whether a request is for an emulator's reset route. As for moto, the host does not count.
+/// Returns whether a request is for an emulator's reset route, under any host name.
 pub fn is_reset(head: &Parts) -> bool {
     head.method == Method::POST && RESET_PATHS.contains(&head.uri.path())
 }

@@ -96,8 +96,8 @@ pub(crate) fn declared_key(context: &Context, name: &str) -> Result<Option<Strin
 }
 
 /// Judges the late creation of a data key under `key`. Returns `None` if the key cannot be checked,
-/// or refuses the creator. A key that nobody can use is an error, because it would refuse the request
-/// in any case.
+/// or refuses the creator. A key that nobody can use is an error, because it would refuse the
+/// request in any case.
 pub(crate) async fn adopted<T>(
     context: &Context,
     key: Option<&str>,

@@ -87,8 +87,7 @@ def pytest_report_collectionfinish(config: pytest.Config, items: list[pytest.Ite
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_setup(item: pytest.Item) -> Iterator[None]:
     """Not a fixture, because those of a wider scope are set up first, and must not reach AWS either."""
-    names = getattr(item, "fixturenames", ())
-    if not FIXTURES.isdisjoint(names):
+    if names := _our_fixtures(item):
         scope = _hold_scope(item)
         if "kms_cluster" in names and not scope.clusters:
             scope.lead_to(item.config.stash.get(SHARED_CLUSTER, None))
@@ -96,11 +95,29 @@ def pytest_runtest_setup(item: pytest.Item) -> Iterator[None]:
 
 
 @pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest) -> Iterator[None]:
+    """A fixture that outlasts the test ends during another one, but must clean up in the same cluster."""
+    teardown = contextlib.ExitStack()
+    fixturedef.addfinalizer(teardown.close)
+    result = yield
+    shared = request.config.stash.get(SHARED_CLUSTER, None)
+    if fixturedef.scope != "function" and shared and Scope.current and Scope.current.redirection.destination is shared:
+
+        def lead_back() -> None:
+            scope = teardown.enter_context(Scope.hold())
+            teardown.callback(scope.lead_to, scope.redirection.destination)
+            scope.lead_to(shared)
+
+        fixturedef.addfinalizer(lead_back)
+    return result
+
+
+@pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Iterator[None]:
     result = yield
     if Scope.current:
         # `getfixturevalue` may have added one.
-        _claim(Scope.current, item._request.fixturenames if isinstance(item, pytest.Function) else [])
+        _claim(Scope.current, _our_fixtures(item))
         Scope.current.check()
     return result
 
@@ -124,11 +141,18 @@ def pytest_runtest_teardown(item: pytest.Item) -> Iterator[None]:
     return result
 
 
+def _our_fixtures(item: pytest.Item) -> set[str]:
+    """A project may have a fixture of its own under one of our names."""
+    definitions = getattr(getattr(item, "_request", None), "_arg2fixturedefs", {})
+    used = FIXTURES.intersection(definitions)
+    return {name for name in used if definitions[name][-1].func.__module__.startswith("pytest_meridian.")}
+
+
 def _hold_scope(item: pytest.Item) -> Scope:
     return item.stash.setdefault(HELD_SCOPE, contextlib.ExitStack()).enter_context(Scope.hold())
 
 
-def _claim(scope: Scope, fixtures: list[str]) -> None:
+def _claim(scope: Scope, fixtures: set[Any]) -> None:
     for name, kind in CHOOSERS.items():
         if name in fixtures:
             scope.claim(kind)
@@ -137,11 +161,14 @@ def _claim(scope: Scope, fixtures: list[str]) -> None:
 def _join(request: pytest.FixtureRequest, needs_cluster: bool = True) -> Scope:
     """Gives the test its cluster, and sets the environment, which another fixture may have changed since."""
     scope, monkeypatch = _hold_scope(request.node), request.getfixturevalue("monkeypatch")
-    _claim(scope, [*request.fixturenames, request.fixturename])
+    _claim(scope, {*_our_fixtures(request.node), request.fixturename})
     if scope.kind is None and needs_cluster:
         scope.claim(ClusterKind.SHARED)
     if scope.kind is ClusterKind.FRESH:
-        mock_kms.source.enter(request.getfixturevalue("kms_account"), monkeypatch)
+        kms = mock_kms.source.enter(request.getfixturevalue("kms_account"), monkeypatch)
+        if mock_kms.is_open:
+            # No reset follows, because the block outlasts the test.
+            request.addfinalizer(lambda: kms.chaos.fault_ids and kms.chaos.undo())
         return scope
     if scope.kind is ClusterKind.SHARED and not scope.clusters:
         cluster = request.getfixturevalue("kms_cluster")
@@ -194,8 +221,11 @@ def _start(config, **changes) -> Cluster:
 @pytest.fixture(autouse=True)
 def _kms_scope(request: pytest.FixtureRequest) -> None:
     """Runs before the project's own fixtures, so that their requests find the cluster too."""
-    if not FIXTURES.isdisjoint(request.fixturenames):
-        _join(request, needs_cluster=False)
+    if _our_fixtures(request.node):
+        scope = _join(request, needs_cluster=False)
+        if scope.kind is None:
+            # One of those fixtures may still choose a cluster, so only its first request takes the shared one.
+            scope.redirection.find_destination = lambda: _join(request.node._request)
 
 
 @pytest.fixture(scope="session")

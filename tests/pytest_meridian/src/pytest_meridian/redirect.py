@@ -46,6 +46,7 @@ class Redirection:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, refuse: Callable[[str], None]) -> None:
         self.destination: Destination | None = None
         self.replaces_placeholders = False
+        self.find_destination: Callable[[], object] = lambda: None
         self._refuse = refuse
         self._own_credentials: weakref.WeakSet[Any] = weakref.WeakSet()
         _wrap(monkeypatch, Endpoint, "make_request", self._make_request)
@@ -59,7 +60,10 @@ class Redirection:
             self._own_credentials.add(credentials)
 
     def _make_request(self, send: Callable[..., Any], endpoint: Any, operation_model: Any, request_dict: Any) -> Any:
-        service, destination = operation_model.service_model.service_name, self.destination
+        service = operation_model.service_model.service_name
+        if service in SERVICES and not self.destination and not isinstance(endpoint.host, ExplicitUrl):
+            self.find_destination()
+        destination = self.destination
         is_cluster = endpoint.host in cluster_endpoints
         is_served = service in SERVICES or (destination and destination.has_emulator)
         if is_served and (is_cluster or not (isinstance(endpoint.host, ExplicitUrl) and _is_local(endpoint.host))):

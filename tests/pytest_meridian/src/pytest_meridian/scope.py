@@ -15,11 +15,13 @@ from pytest_meridian.redirect import SERVICES, Destination, Redirection, cluster
 
 # Nothing can listen on port 0.
 NO_CLUSTER = {f"AWS_ENDPOINT_URL_{service.upper()}": "http://127.0.0.1:0" for service in SERVICES}
-# These lead away from the cluster, spoil its credentials, or make an SDK refuse its endpoint.
+# These lead away from the cluster, or spoil its credentials.
 REMOVED_VARIABLES = (
-    *("AWS_PROFILE", "AWS_DEFAULT_PROFILE", "AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN", "AWS_CREDENTIAL_EXPIRATION"),
-    *("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "AWS_USE_FIPS_ENDPOINT", "AWS_USE_DUALSTACK_ENDPOINT"),
+    *("AWS_PROFILE", "AWS_DEFAULT_PROFILE"),
+    *("AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN", "AWS_CREDENTIAL_EXPIRATION"),
 )
+# These make an SDK ignore or refuse the cluster's endpoint, and the default profile may set them too.
+DISABLED_SETTINGS = ("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "AWS_USE_FIPS_ENDPOINT", "AWS_USE_DUALSTACK_ENDPOINT")
 MAX_PRINTED_CALLS = 50
 
 
@@ -100,7 +102,7 @@ class Scope:
             removed += [name for name in os.environ if name.startswith("AWS_ENDPOINT_URL_")]
         for name in removed:
             monkeypatch.delenv(name, raising=False)
-        for name, value in variables.items():
+        for name, value in (dict.fromkeys(DISABLED_SETTINGS, "false") | variables).items():
             monkeypatch.setenv(name, value)
         self.environment.clear()
         self.environment.update(variables)

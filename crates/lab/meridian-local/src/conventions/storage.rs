@@ -31,10 +31,21 @@ pub(super) fn directory(
     let has_moved = |it: &Path| {
         it.starts_with(OLD_VOLUME) && !is_in_use(OLD_VOLUME.as_ref()) && is_in_use(VOLUME.as_ref())
     };
+    let local_kms = variables.find(&["KMS_DATA_PATH", "DATA_PATH"], path);
+    // The switch names no directory, and only a mounted one outlasts the container.
+    let volumes = [
+        Some(VOLUME.into()),
+        Some(OLD_VOLUME.into()),
+        local_kms.clone(),
+    ];
+    let mounted = volumes
+        .into_iter()
+        .flatten()
+        .find(|it: &PathBuf| is_in_use(it));
     let localstack = match variables.find(&["DATA_DIR"], path) {
         Some(named) if has_moved(&named) => Some(("DATA_DIR", VOLUME.into())),
         Some(named) => Some(("DATA_DIR", named)),
-        None => is_on.then(|| ("PERSISTENCE", VOLUME.into())),
+        None => is_on.then(|| ("PERSISTENCE", mounted.unwrap_or(VOLUME.into()))),
     };
     let chosen = match localstack {
         Some((name, directory)) if starts_emulator => {
@@ -42,9 +53,7 @@ pub(super) fn directory(
             return Err(refusal(name, &directory, why));
         }
         Some(chosen) => Some(chosen),
-        None => variables
-            .find(&["KMS_DATA_PATH", "DATA_PATH"], path)
-            .map(|it| ("KMS_DATA_PATH", it)),
+        None => local_kms.map(|it| ("KMS_DATA_PATH", it)),
     };
     chosen
         .map(|(name, directory)| without_foreign_keys(name, directory, exists))

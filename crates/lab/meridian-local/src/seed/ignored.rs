@@ -23,8 +23,8 @@ const KEY_FIELDS: [&str; 13] = [
 /// Anything longer may be key material.
 const MAX_NAME_BYTES: usize = 40;
 
-/// Returns the first field that a seed of local-kms does not have at its place. As in Compose files,
-/// names that begin with `x-` are free, for anchors.
+/// Returns the first field that a seed of local-kms does not have at its place. As in Compose
+/// files, names that begin with `x-` are free, for anchors.
 pub(super) fn field<'a>(
     source: &str,
     document: &'a Value,

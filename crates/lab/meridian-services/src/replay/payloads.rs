@@ -30,7 +30,7 @@ const MEMBERS: [(&str, &str); 7] = [
 pub(super) struct Payloads {
     pub(super) fills_request: bool,
     is_invocation: bool,
-    members: &'static str,
+    members: Vec<&'static str>,
 }
 
 impl Payloads {
@@ -49,11 +49,13 @@ impl Payloads {
             .as_deref()
             .map_or(protocol::target(head).is_empty(), |it| it == "s3");
         let is_deletion = head.uri.query().is_some_and(|it| it.starts_with("delete"));
-        let members = MEMBERS.iter().find(|it| Some(it.0) == service.as_deref());
+        let members = MEMBERS
+            .iter()
+            .filter(|it| service.as_deref().is_none_or(|name| name == it.0));
         Self {
             fills_request: is_invocation || is_s3 && !is_deletion,
             is_invocation,
-            members: members.map_or("", |it| it.1),
+            members: members.flat_map(|it| it.1.split(' ')).collect(),
         }
     }
 
@@ -68,11 +70,13 @@ impl Payloads {
         while let Some(piece) = pieces(text).next() {
             text = text.get(piece.len()..).unwrap_or_default();
             let is_member =
-                piece.len() <= 32 && self.members.split(' ').any(|it| it.as_bytes() == piece);
-            let length = result
-                .last()
-                .filter(|_| is_member)
-                .map_or(0, |before| value_length(*before, text));
+                piece.len() <= 32 && self.members.iter().any(|it| it.as_bytes() == piece);
+            let before = result.last().copied().unwrap_or(b'&');
+            let length = if is_member {
+                value_length(before, text)
+            } else {
+                0
+            };
             result.extend(ids.get(piece).map_or(piece, Vec::as_slice));
             result.extend(text.split_off(..length).unwrap_or_default());
         }
@@ -81,7 +85,7 @@ impl Payloads {
 }
 
 /// Returns how much of `rest` is the value of the name between `before` and it: in JSON, XML or a
-/// form, whose first parameter is never a payload.
+/// form.
 fn value_length(before: u8, rest: &[u8]) -> usize {
     let until = |end| rest.iter().position(|it| *it == end).unwrap_or(rest.len());
     match (before, rest) {
@@ -128,6 +132,7 @@ mod tests {
                 "dynamodb",
                 r#"{"Item": {"old": {"L": [{"S": "old"}]}}, "A": "ID"}"#,
             ),
+            ("sqs", "MessageBody=old&B=ID"),
             ("ec2", r#"{"Body": "ID"}"#),
         ] {
             let found = signed("/", service).translated(text.replace("ID", "old").as_bytes(), &ids);
@@ -138,6 +143,8 @@ mod tests {
     #[test]
     fn an_unsigned_request_that_names_an_api_is_not_an_upload() {
         assert!(!payloads("/", "x-amz-target", "Cognito.InitiateAuth").fills_request);
+        let unsigned = payloads("/", "x-amz-target", "AmazonSQS.SendMessage");
+        assert!(unsigned.members.contains(&"MessageBody"));
         assert!(payloads("/bucket/key", "host", "localhost").fills_request);
         assert!(signed("/2015-03-31/functions/a/invocations", "lambda").fills_request);
         assert!(!signed("/bucket?delete", "s3").fills_request);

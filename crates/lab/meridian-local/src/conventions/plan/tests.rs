@@ -330,6 +330,20 @@ fn the_emulators_variables_keep_the_keys_or_end_the_start() {
         let kept = plan(variables, false).unwrap().persistence;
         assert_eq!(kept.unwrap_or_default(), Path::new(expected), "{variables}");
     }
+    for mounted in ["/var/lib/localstack", "/tmp/localstack", "/a"] {
+        let variable = |name: &str| match name {
+            "PERSISTENCE" => Some("1".to_owned()),
+            "SERVICES" => Some("kms".to_owned()),
+            _ => (name == "KMS_DATA_PATH").then(|| "/a".to_owned()),
+        };
+        let plan = EmulationPlan::new(
+            &variable,
+            |_| Ok(false),
+            |it| it == Path::new(mounted),
+            false,
+        );
+        assert_eq!(plan.unwrap().persistence, Some(mounted.into()));
+    }
     for variables in ["PERSISTENCE=1", "DATA_DIR=/a;KMS_DATA_PATH=/a"] {
         let error = plan(&format!("{variables};SERVICES=kms,s3"), false).unwrap_err();
         assert!(error.to_string().contains("MERIDIAN_PERSIST=/"), "{error}");
