@@ -24,6 +24,9 @@ pub(super) struct DataItem {
     pub(super) used: KeyUse,
     /// When the application first had it. Without that, it counts only as a copy of another.
     pub(super) seen_ms: Option<u64>,
+    /// Whether the setup or another program had it first.
+    #[serde(default)]
+    is_inherited: bool,
     was_decrypted: bool,
     /// The source of a ReEncrypt request is usually discarded, so it is no copy of the result.
     was_reencrypted: bool,
@@ -144,6 +147,7 @@ impl DataItem {
     pub(super) fn way_back(&self, loss: &RegionLoss) -> Option<RegionLoss> {
         let is_new = self.is_data()
             && !self.used.is_presented
+            && !self.is_inherited
             && self.seen_ms.is_some_and(|ms| loss.contains(ms));
         (is_new && loss.to_ms != u64::MAX && self.stays_home(loss)).then(|| RegionLoss {
             lost: BTreeSet::from([self.used.key.region.clone()]),
@@ -244,6 +248,7 @@ impl DataLedger {
         *count += 1;
         self.positions.insert(name, self.items.len());
         self.items.push(DataItem {
+            is_inherited: seen_ms.is_none(),
             used,
             seen_ms,
             was_decrypted,

@@ -159,9 +159,10 @@ impl<'a> HeldOutage<'a> {
             })
         };
         let calm_ms = evidence.losses.first().map_or(0, |it| it.from_ms);
+        // The program cannot cache the key of a secret or a bucket.
         let before = self
             .uses()
-            .filter(|it| it.at_ms < calm_ms && it.has_succeeded());
+            .filter(|it| it.at_ms < calm_ms && it.has_succeeded() && !it.is_by_service);
         let failed = self.uses().filter(|it| {
             it.has_failed() && loss.contains(it.at_ms) && loss.lost.contains(&it.target.region)
         });

@@ -45,6 +45,9 @@ pub(super) struct UserRequest {
     /// The names in its encryption context.
     #[serde(default)]
     pub(super) context: Vec<String>,
+    /// Whether a service such as S3 has sent it, with success, for the program.
+    #[serde(default)]
+    pub(super) is_by_service: bool,
     pub(super) result: RequestResult,
     pub(super) count: u64,
 }
@@ -85,6 +88,7 @@ impl RequestLog {
     pub(super) fn add(&mut self, source: RequestSource, request: &RecordedRequest) -> bool {
         let names = request.context.iter().filter_map(|it| it.split('=').next());
         let new = UserRequest {
+            is_by_service: request.uses.iter().any(|it| it.caller.is_service()),
             context: names.map(str::to_owned).collect(),
             source,
             at_ms: request.at_ms,

@@ -302,9 +302,9 @@ async fn node_that_died_of_a_full_disk_is_started_once_there_is_room() {
     rig.until(|node| node.process == ProcessState::Running && !node.disk_full)
         .await;
     // Room again before the news of the death has come: started all the same.
+    let dead = rig.node().await.pid;
     rig.disturb(NodeFault::DiskFull).await;
     rig.disturb(NodeFault::DiskFree).await;
-    let dead = rig.node().await.pid;
     rig.until(|node| node.process == ProcessState::Running && node.pid != dead)
         .await;
     rig.end().await;

@@ -614,6 +614,14 @@ fn a_health_check_in_a_survivor_does_not_outlast_a_cached_key() {
         let sent = request("GenerateDataKey", region, RequestResult::Succeeded);
         run.evidence.add(RecordedRequest { at_ms, ..sent });
     };
+    let mut used = key_use(HOME, "GenerateDataKey", run.requests);
+    used.caller.access_key_id = "s3.amazonaws.com".into();
+    run.evidence.add(RecordedRequest {
+        at_ms: 1_200,
+        uses: vec![used],
+        ..request("GenerateDataKey", HOME, RequestResult::Succeeded)
+    });
+    assert_eq!(state(&run.judge(true, &[]), Claim::Serving), Shown);
     generate(&mut run, HOME, 1_500);
     let serving = run.judge(true, &[]).claims[0].clone();
     assert!(serving.state == NotChecked && serving.evidence.contains("repeat GenerateDataKey"));
@@ -751,6 +759,24 @@ fn what_the_returned_region_cannot_read_refutes_the_return_unless_the_service_re
     let (mut run, at) = stale();
     run.evidence.data.items[at].elsewhere.clear();
     assert_eq!(state(&run.judge(true, &[]), Claim::Return), NotChecked);
+}
+
+#[test]
+fn a_copy_that_the_setup_wrote_is_no_write_of_the_outage() {
+    let mut run = Simulation::run(correct());
+    let written = |run: &Simulation| {
+        let all = run.evidence.data.outage_writes(&run.evidence.losses);
+        all.values().map(|it| it.items.len()).sum::<usize>()
+    };
+    let before = written(&run);
+    for (operation, at_ms) in [("Encrypt", 500), ("Decrypt", run.faults[0].from_ms + 1_000)] {
+        run.evidence.add(RecordedRequest {
+            at_ms,
+            uses: vec![key_use(SPARE, operation, run.requests)],
+            ..request(operation, SPARE, RequestResult::Succeeded)
+        });
+    }
+    assert_eq!(written(&run), before);
 }
 
 #[test]

@@ -181,8 +181,15 @@ impl Outage<'_> {
         });
         let is_kms = request.target.service == "kms";
         let moves_others = is_kms && now.iter().any(|it| uses_key(&it.target.operation));
-        let writes_in_both = loss_at(&self.evidence.losses, request.at_ms)
-            .is_some_and(|it| request.purpose() == "Encrypt" && self.evidence.writes_in_both(it));
+        // A health check may encrypt in each Region, beside a job that only generates data keys.
+        let is_other_job = request.target.operation != "Encrypt"
+            && self.evidence.requests.of(self.source).any(|it| {
+                it.target.operation == "Encrypt" && it.target.region == request.target.region
+            });
+        let writes_in_both = !is_other_job
+            && loss_at(&self.evidence.losses, request.at_ms).is_some_and(|it| {
+                request.purpose() == "Encrypt" && self.evidence.writes_in_both(it)
+            });
         let (cause, sequel) = match first_move_ms {
             _ if writes_in_both && !self.has_relapsed && (is_prompt || first_move_ms.is_none()) => {
                 let is_partial = moves_others;
