@@ -44,6 +44,7 @@ mod keys;
 mod kind;
 mod narrowing;
 mod operator;
+mod overlap;
 mod parse;
 mod partial;
 mod policy;
@@ -66,6 +67,7 @@ pub use evaluate::{Grants, Guarded, NoGrants, Request, Target, could_be_allowed,
 pub use explain::{Miss, PolicyTrace, StatementTrace, trace};
 pub use kind::PolicyKind;
 pub use narrowing::only_takes_away;
+pub use overlap::{is_negated_operator, may_name_service};
 pub use partial::{PartialRequest, PossibleMatch};
 pub use policy::{Effect, Policy};
 pub use principal::{NamedPrincipal, PrincipalPattern};

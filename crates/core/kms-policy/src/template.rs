@@ -102,6 +102,11 @@ impl Template {
         symbols.collect()
     }
 
+    /// Returns `true` if it has no wildcard and no variable.
+    pub(crate) fn is_literal(&self) -> bool {
+        self.0.iter().all(|part| matches!(part, Part::Literal(_)))
+    }
+
     /// Returns `false` if it consists only of wildcards and variables.
     pub(crate) fn has_literal_text(&self) -> bool {
         self.0.iter().any(|part| matches!(part, Part::Literal(_)))

@@ -2,7 +2,6 @@
 
 use kms_policy::{ConditionTest, Context, PartialRequest, Policy, PolicyKind};
 use serde_json::{Value, json};
-use wildmatch::WildMatch;
 
 use crate::json::{Lenient, map_texts};
 
@@ -159,8 +158,9 @@ pub fn narrowed(statement: &Value, services: &[&str]) -> Option<Value> {
         return Some(narrowed);
     };
     let concerns = |action: &&str| {
-        let prefix = WildMatch::new_case_insensitive(action.split(':').next().unwrap_or_default());
-        services.iter().any(|service| prefix.matches(service))
+        services
+            .iter()
+            .any(|service| kms_policy::may_name_service(action, service))
     };
     let kept: Vec<&str> = actions.texts().filter(concerns).collect();
     narrowed.set("Action", kept.as_slice());

@@ -2,10 +2,14 @@
 
 pub(crate) mod scope;
 
+use kms_policy::{Policy, PolicyKind};
 use serde_json::{Value, json};
 use std::slice;
 
-use crate::replicas::substitution::{CanonicalForm, CanonicalSet};
+use crate::{
+    document::VERSION,
+    replicas::substitution::{CanonicalForm, CanonicalSet},
+};
 
 pub(crate) fn statements(policy: &Value) -> &[Value] {
     policy.get("Statement").map(as_list).unwrap_or_default()
@@ -49,10 +53,6 @@ pub(crate) fn conditions(statement: &Value) -> impl Iterator<Item = (&String, &[
     keys.flatten().map(|(key, values)| (key, as_list(values)))
 }
 
-pub(crate) fn is_negated(element_or_operator: &str) -> bool {
-    element_or_operator.to_lowercase().contains("not")
-}
-
 /// Returns `true` only if `new` allows no request that `old` denies, whatever IAM policies, tags
 /// and grants exist.
 pub(crate) fn is_at_most(new: &Value, old: &Value) -> bool {
@@ -69,64 +69,21 @@ pub(crate) fn is_at_most(new: &Value, old: &Value) -> bool {
 
 /// Returns `true` only if the statement `outer` applies wherever `inner` does, with its effect.
 fn applies_within(inner: &Value, outer: &Value) -> bool {
-    let members = |value: &Value| value.as_object().cloned().unwrap_or_default();
-    let list_within = |name: &str, inner: Option<&Value>, outer: &Value| {
-        inner.is_some_and(|inner| match is_negated(name) {
-            true => is_subset(outer, inner),
-            false => is_subset(inner, outer) || outer == "*" && name == "Resource",
-        })
-    };
-    // A statement without Action or Resource applies nowhere.
-    members(inner)
-        .keys()
-        .all(|name| name == "Condition" || outer.get(name).is_some())
-        && members(outer)
-            .iter()
-            .all(|(name, outer)| match name.as_str() {
-                "Condition" => members(outer).iter().all(|(operator, keys)| {
-                    let own = |key: &str| inner.get(name)?.get(operator)?.get(key);
-                    members(keys)
-                        .iter()
-                        .all(|(key, values)| list_within(operator, own(key), values))
-                }),
-                "Action" if outer == "*" || outer == "kms:*" => inner.get(name).is_some(),
-                _ => list_within(name, inner.get(name), outer),
-            })
+    inner == outer
+        || parsed(inner)
+            .zip(parsed(outer))
+            .is_some_and(|(inner, outer)| inner.applies_within(&outer))
 }
 
-/// Returns `false` only if two statements name different actions, or different users and roles.
+/// Returns `false` only if no request meets both statements.
 fn may_overlap(one: &Value, other: &Value) -> bool {
-    let are_disjoint = |pointer: &str, is_exact: fn(&str) -> bool| {
-        let [one, other] = [one, other].map(|it| it.pointer(pointer).map(as_list));
-        one.zip(other).is_some_and(|(one, other)| {
-            one.iter()
-                .chain(other)
-                .all(|it| it.as_str().is_some_and(is_exact))
-                && !one.iter().any(|it| other.contains(it))
-        })
-    };
-    let has_services = [one, other]
-        .iter()
-        .any(|it| it.pointer("/Principal/Service").is_some());
-    !are_disjoint("/Action", |it| !it.contains(['*', '?']))
-        && (has_services
-            || !are_disjoint("/Principal/AWS", |it| {
-                it.contains(":role/") || it.contains(":user/")
-            }))
+    let both = parsed(one).zip(parsed(other));
+    both.is_none_or(|(one, other)| one.may_overlap(&other))
 }
 
-/// Compares lists, or the lists in two Principal elements.
-fn is_subset(inner: &Value, outer: &Value) -> bool {
-    match inner {
-        Value::Object(lists) => lists
-            .iter()
-            .all(|(kind, list)| outer.get(kind).is_some_and(|outer| is_subset(list, outer))),
-        // A variable that cannot be evaluated makes its whole list count against the caller.
-        _ if outer.to_string().contains("${") => inner == outer,
-        _ => as_list(inner)
-            .iter()
-            .all(|value| as_list(outer).contains(value)),
-    }
+fn parsed(statement: &Value) -> Option<Policy> {
+    let document = json!({ "Version": VERSION, "Statement": statement });
+    Policy::parse(PolicyKind::Key, &document.to_string()).ok()
 }
 
 pub(crate) fn as_list(value: &Value) -> &[Value] {

@@ -244,7 +244,7 @@ fn rewrite(element: &Value, mut replace: impl FnMut(&[String], bool) -> Vec<Stri
     for (operator, keys) in operators.into_iter().flatten() {
         for (key, list) in keys.as_object_mut().into_iter().flatten() {
             if is_regional_key(key) {
-                visit(list, crate::replicas::policy::is_negated(operator));
+                visit(list, kms_policy::is_negated_operator(operator));
             }
         }
     }
