@@ -60,6 +60,9 @@ pub use region::Region;
 pub use region_mode::{ModeMismatch, RegionMode};
 pub use time::Timestamp;
 
+/// The AWS services that a node provides, by signing name. Others need an emulator.
+pub const OWN_SERVICES: [&str; 4] = ["cloudtrail", "iam", "kms", "sts"];
+
 /// A text that is not a well-formed identifier; quotes the input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{input}` is not a valid {what}: {rule}")]

@@ -26,7 +26,6 @@ mod process;
 mod recovery;
 mod refusals;
 pub(crate) mod render;
-mod requests;
 mod unmet;
 
 use kms_os::error::explain;
@@ -41,11 +40,10 @@ use tokio_util::task::AbortOnDropHandle;
 pub use collector::EvidenceCollector;
 pub use evidence::{APP_ID_VARIABLE, GatewayEvidence, SharedEvidence};
 pub use judge::{Judgement, RecordedRun, judge};
+pub use kms_failover::outage::{RequestBucket, UnmetRequest};
 pub use log::{APP_ERRORS, APP_RTO, ApplicationLog, Outage};
 pub use probing::{ApplicationHealth, ProbeLog};
 pub use render::{ApplicationReport, ClaimResult, Finding, render};
-pub use requests::RequestBucket;
-pub use unmet::UnmetRequest;
 
 use crate::{
     definition::{ApplicationPlan, Claim, Time},
@@ -57,11 +55,11 @@ use crate::{
 };
 use hold::{HeldOutage, Renewal, UserCommands};
 use identity::ProfileRoles;
+use kms_failover::outage::{RequestSource, UserRequest};
 use log::{CommandRun, RegionReturn, RestartAttempt};
 use probe::Probe;
 use probing::keep_probing;
 use process::{Launcher, run};
-use requests::{RequestSource, UserRequest};
 
 const START_TIMEOUT: Time = Time::from_ms(60_000);
 /// How long an outage may last to outlast the application's caches and sessions.

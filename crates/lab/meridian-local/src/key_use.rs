@@ -2,6 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use kms_crypto::ciphertext::Header;
+pub use kms_failover::outage::{encrypts, may_write, uses_key};
 use kms_types::{KeyArn, KeyId};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -187,30 +188,4 @@ impl KeyUse {
 /// Returns `alias/NAME` for an alias or an alias ARN.
 pub fn alias_in(key_name: &str) -> Option<&str> {
     key_name.get(key_name.find("alias/")?..)
-}
-
-/// Returns `true` for an operation that returns a ciphertext.
-pub fn encrypts(operation: &str) -> bool {
-    operation.ends_with("Encrypt") || operation.starts_with("GenerateDataKey")
-}
-
-/// Returns `true` for a cryptographic operation with a key.
-pub fn uses_key(operation: &str) -> bool {
-    const OTHERS: [&str; 8] = [
-        "Decrypt",
-        "Sign",
-        "Verify",
-        "GenerateMac",
-        "VerifyMac",
-        "DeriveSharedSecret",
-        "Encapsulate",
-        "Decapsulate",
-    ];
-    encrypts(operation) || OTHERS.contains(&operation)
-}
-
-/// Returns `false` only for operations that are known to leave the cluster as it is.
-pub fn may_write(operation: &str) -> bool {
-    let reads = ["Describe", "Get", "List", "GenerateRandom", "AssumeRole"];
-    !uses_key(operation) && !reads.iter().any(|start| operation.starts_with(start))
 }

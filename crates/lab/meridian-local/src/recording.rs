@@ -13,6 +13,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub use kms_failover::outage::{RequestResult, RequestTarget};
+
 use crate::key_use::{CallerId, KeyRequest, KeyUse, key_of_ciphertext};
 
 /// How many requests one reply of the supervisor has; they must fit its line.
@@ -88,52 +90,6 @@ pub struct RecordedRequest {
     /// For a write to a bucket or a table, the other Regions that get a copy.
     #[serde(default)]
     pub copied_to: Option<BTreeSet<Region>>,
-}
-
-/// What a request asks, and of whom.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct RequestTarget {
-    /// The signing name, such as `kms`.
-    pub service: String,
-    /// The name of the operation.
-    pub operation: String,
-    /// The Region that it needs.
-    pub region: Region,
-    /// The key as the request names it, or else that of its ciphertext. For an emulated service,
-    /// the bucket, table or other resource.
-    pub key: Option<String>,
-}
-
-impl RequestTarget {
-    /// Whether an emulator serves it.
-    pub fn is_emulated(&self) -> bool {
-        !meridian_services::OWN_SERVICES.contains(&self.service.as_str())
-    }
-
-    /// Whether both name one bucket, table or key, in one Region.
-    pub fn has_same_resource(&self, other: &Self) -> bool {
-        (&self.service, &self.region, &self.key) == (&other.service, &other.region, &other.key)
-    }
-
-    /// Whether it asks STS for credentials.
-    pub fn begins_session(&self) -> bool {
-        self.service == "sts"
-            && (self.operation.starts_with("AssumeRole") || self.operation.ends_with("Token"))
-    }
-}
-
-/// What a client received.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum RequestResult {
-    /// The operation's result.
-    Succeeded,
-    /// A client error with this code, which a retry would not fix.
-    Refused(String),
-    /// A server error or throttling, with this code.
-    Failed(String),
-    /// Nothing.
-    NoResponse,
 }
 
 /// The gateway's recording, if there is one.

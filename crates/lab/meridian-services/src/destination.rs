@@ -8,6 +8,7 @@ use http::{Request, request::Parts};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::Incoming;
 use kms_sigv4_verify::Api;
+pub use kms_types::OWN_SERVICES;
 use kms_types::limits::MAX_REQUEST_BYTES;
 use std::net::Ipv4Addr;
 
@@ -19,8 +20,6 @@ use crate::{
     services::s3::virtual_bucket,
 };
 
-/// The services that need no emulator.
-pub const OWN_SERVICES: [&str; 4] = ["cloudtrail", "iam", "kms", "sts"];
 /// Docker, Podman and Kubernetes give such names to machines.
 const MACHINE_DOMAINS: [&str; 4] = [
     ".docker.internal",

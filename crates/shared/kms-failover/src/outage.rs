@@ -2,8 +2,19 @@
 
 mod cache;
 mod cause;
+mod diagnosis;
 mod obstacle;
+mod requests;
+mod target;
+mod unmet;
 
 pub use cache::{CacheState, KeyJob, KeyTraffic};
 pub use cause::FailureCause;
+pub use diagnosis::{Diagnosis, MIN_HANG_MS, ObstacleFinder, Sequel, diagnose};
 pub use obstacle::{Obstacle, ObstacleKind};
+pub use requests::{RegionLoss, RequestBucket, RequestLog, RequestSource, UserRequest, loss_at};
+pub use target::{
+    RequestResult, RequestTarget, encrypts, is_essential, key_name, may_write, purpose,
+    returns_data, uses_key,
+};
+pub use unmet::{FAILOVER_MS, OutageHistory, UnmetRequest, Wait};

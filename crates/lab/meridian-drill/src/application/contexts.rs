@@ -1,11 +1,10 @@
 //! Finds a job that stays in a lost Region while others with the same key fail over. Only its
 //! encryption context tells it from them. Pure.
 
+use kms_failover::outage::{RegionLoss, purpose};
 use meridian_local::recording::{RecordedRequest, RequestResult};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-
-use super::requests::{RegionLoss, purpose};
 
 const MAX_PAIRS: usize = 100_000;
 /// Stands for the pairs beyond a limit.
@@ -44,7 +43,7 @@ impl ContextLog {
             return;
         }
         let pairs = self.0.entry(operation.to_owned()).or_default();
-        let names = request.context.iter().filter_map(|it| it.split('=').next());
+        let names = context_names(request);
         let names = format!("{{{}}}", Vec::from_iter(names).join(", "));
         let mut is_cut = request.is_context_cut;
         for pair in request.context.iter().chain([&names]) {
@@ -82,6 +81,10 @@ impl ContextLog {
         });
         doubts.collect()
     }
+}
+
+pub(super) fn context_names(request: &RecordedRequest) -> impl Iterator<Item = &str> {
+    request.context.iter().filter_map(|it| it.split('=').next())
 }
 
 impl PairResults {

@@ -1,14 +1,14 @@
 //! The application's ciphertexts, and which of them it could read without a Region. Pure.
 
 use kms_failover::Cause;
-use kms_failover::outage::{Obstacle, ObstacleKind};
+use kms_failover::outage::{Obstacle, ObstacleKind, RegionLoss};
 use kms_types::{KeyArn, KeyId, Region};
 use meridian_local::key_use::{CallerId, KeyUse};
 use meridian_replicas::Decryption;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::{earlier::needs_kms_to_verify, requests::RegionLoss};
+use super::earlier::needs_kms_to_verify;
 
 const MAX_PER_KEY: usize = 1_000;
 const MAX_CIPHERTEXTS: usize = 10_000;

@@ -4,7 +4,7 @@
 
 use kms_admin::operator::Operator;
 use kms_client::CallError;
-use kms_failover::outage::Obstacle;
+use kms_failover::outage::{Obstacle, loss_at};
 use kms_types::Region;
 use meridian_local::layout::{Cluster, DataDir};
 use meridian_replicas::{RegionAccess, ReplicaChecker};
@@ -18,7 +18,7 @@ use tokio::{
     time::{error::Elapsed, sleep, timeout},
 };
 
-use super::{data::DataItem, evidence::SharedEvidence, requests::loss_at};
+use super::{data::DataItem, evidence::SharedEvidence};
 
 const PAUSE: Duration = Duration::from_millis(200);
 const PASSES_PER_REVIEW: usize = 5;

@@ -1,11 +1,10 @@
 //! Where the application's data was written, and where it was read later. Pure.
 
+use kms_failover::outage::RegionLoss;
 use kms_types::{KeyArn, KeyId};
 use meridian_local::key_use::KeyUse;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-
-use super::requests::RegionLoss;
 
 /// Younger data may be what a probe has just written and reads back.
 const MIN_AGE_MS: u64 = 1_000;

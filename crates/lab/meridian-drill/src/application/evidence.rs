@@ -1,5 +1,6 @@
 //! Attributes each recorded request to the program that sent it. Pure.
 
+use kms_failover::outage::{RegionLoss, RequestLog, RequestSource, UserRequest, loss_at};
 use kms_types::{KeyId, Region};
 use meridian_local::{
     key_use::may_write,
@@ -14,13 +15,12 @@ use std::{
 };
 
 use super::{
-    contexts::ContextLog,
+    contexts::{ContextLog, context_names},
     data::DataLedger,
     earlier::{DataHistory, Read},
     identity::Identities,
     log::CommandRun,
     refusals::{Refusal, Refusals},
-    requests::{RegionLoss, RequestLog, RequestSource, loss_at},
 };
 
 /// AWS's SDKs add this variable's value to the `User-Agent` of each request.
@@ -62,8 +62,10 @@ pub struct GatewayEvidence {
     #[serde(default)]
     pub(super) first_probe: Option<Range<u64>>,
     /// When each of its access keys, and so each session, was first used with success.
+    #[serde(default)]
+    pub(super) first_uses_ms: Vec<u64>,
     #[serde(skip)]
-    pub(super) first_uses_ms: BTreeMap<String, u64>,
+    used_access_keys: BTreeSet<String>,
     /// The run of its check before any fault.
     #[serde(default)]
     pub(super) first_check: Option<CommandRun>,
@@ -150,7 +152,17 @@ impl GatewayEvidence {
             self.has_unplaced_sts |= is_own;
             return;
         }
-        if !self.requests.add(source, &request) {
+        let new = UserRequest {
+            source,
+            at_ms: request.at_ms,
+            took_ms: request.took_ms,
+            target: request.target.clone(),
+            context: context_names(&request).map(str::to_owned).collect(),
+            is_by_service: request.uses.iter().any(|it| it.caller.is_service()),
+            result: request.result.clone(),
+            count: 1,
+        };
+        if !self.requests.add(request.id, new) {
             self.gap = Some("there were more requests than a drill records".to_owned());
         }
         if let Some(loss) =
@@ -198,8 +210,9 @@ impl GatewayEvidence {
                 .chain(&request.service_caller)
                 .filter(|it| !it.is_service())
             {
-                let first_use = self.first_uses_ms.entry(caller.access_key_id.clone());
-                first_use.or_insert(request.at_ms);
+                if self.used_access_keys.insert(caller.access_key_id.clone()) {
+                    self.first_uses_ms.push(request.at_ms);
+                }
             }
         }
         let own_ms = is_own.then_some(request.at_ms);

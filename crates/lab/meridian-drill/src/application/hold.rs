@@ -1,13 +1,14 @@
 //! Decides whether an outage has outlasted the application's caches and sessions. Pure.
 
-use kms_failover::outage::{CacheState, KeyJob, KeyTraffic};
+use kms_failover::outage::{
+    CacheState, KeyJob, KeyTraffic, RegionLoss, RequestSource, UserRequest, loss_at,
+};
 use meridian_local::{key_use::uses_key, recording::SHORT_SESSION_MS};
 
 use super::{
     evidence::GatewayEvidence,
     log::{CommandRun, RestartAttempt},
     recovery::Sample,
-    requests::{RegionLoss, RequestSource, UserRequest, loss_at},
 };
 use crate::timeline::FaultWindow;
 
@@ -75,48 +76,53 @@ impl<'a> HeldOutage<'a> {
     /// Returns the least that any kind of fault has shown. A program may fail over on an error, but
     /// not on a timeout.
     pub(super) fn caches(&self) -> CacheState {
-        let states = self.losses.iter().map(|loss| self.best_like(loss));
-        states.min().unwrap_or(CacheState::Unreached)
+        self.best_states().min().unwrap_or(CacheState::Unreached)
     }
 
     /// Whether the present outage may show more about its caches by lasting up to `limit_ms`.
     pub(super) fn may_outlast_cache(&self, limit_ms: u64) -> bool {
-        let Some(present) = self.losses.last() else {
+        let all = Vec::from_iter(self.losses.iter().zip(self.best_states()));
+        let Some((present, state)) = all.last() else {
             return false;
         };
-        let exhausted = self
-            .losses
+        let mut exhausted = all
             .iter()
-            .filter(|it| it.to_ms - it.from_ms >= limit_ms);
-        let leaves_hope = |loss: &RegionLoss| {
-            self.kind(loss) != self.kind(present) && self.best_like(loss) >= CacheState::Moved
-        };
+            .filter(|(loss, _)| loss.to_ms - loss.from_ms >= limit_ms)
+            .peekable();
         // Only one fault is held to the limit for a program whose jobs have all moved.
-        let enough = match exhausted.clone().next() {
+        let enough = match exhausted.peek() {
             Some(_) => CacheState::Moved,
             None => CacheState::Outlasted,
         };
-        exhausted.clone().all(leaves_hope) && self.best_like(present) < enough
+        *state < enough
+            && exhausted.all(|(loss, state)| {
+                self.kind(loss) != self.kind(present) && *state >= CacheState::Moved
+            })
     }
 
-    /// Returns the most that the faults of this one's kind have shown. After a `failover` command,
-    /// the kind does not matter while the program stays in a survivor.
-    fn best_like(&self, loss: &RegionLoss) -> CacheState {
-        let last_use = self
-            .uses()
-            .filter(|it| it.at_ms < loss.to_ms)
-            .max_by_key(|it| it.at_ms);
-        let was_moved = self
-            .commands
-            .failover
-            .is_some_and(|it| it.to_ms < loss.from_ms)
-            && last_use.is_some_and(|it| loss.survivors.contains(&it.target.region));
-        let alike = self
-            .losses
-            .iter()
-            .filter(|it| was_moved || self.kind(it) == self.kind(loss));
-        let states = alike.map(|it| self.caches_in(it));
-        states.max().unwrap_or(CacheState::Unreached)
+    /// Returns, for each loss, the most that the faults of its kind have shown. After a `failover`
+    /// command, the kind does not matter while the program stays in a survivor.
+    fn best_states(&self) -> impl Iterator<Item = CacheState> {
+        let states = Vec::from_iter(
+            self.losses
+                .iter()
+                .map(|it| (self.kind(it), self.caches_in(it))),
+        );
+        self.losses.iter().map(move |loss| {
+            let earlier = self.uses().filter(|it| it.at_ms < loss.to_ms);
+            let was_moved = self
+                .commands
+                .failover
+                .is_some_and(|it| it.to_ms < loss.from_ms)
+                && earlier
+                    .max_by_key(|it| it.at_ms)
+                    .is_some_and(|it| loss.survivors.contains(&it.target.region));
+            let alike = states
+                .iter()
+                .filter(|(kind, _)| was_moved || *kind == self.kind(loss));
+            let best = alike.map(|(_, state)| state).max();
+            best.cloned().unwrap_or(CacheState::Unreached)
+        })
     }
 
     fn kind(&self, loss: &RegionLoss) -> Option<&String> {
@@ -166,7 +172,11 @@ impl<'a> HeldOutage<'a> {
         let failed = self.uses().filter(|it| {
             it.has_failed() && loss.contains(it.at_ms) && loss.lost.contains(&it.target.region)
         });
-        let during = failed.chain(evidence.served_in(RequestSource::Application, loss));
+        let during = failed.chain(
+            evidence
+                .outages()
+                .served_in(RequestSource::Application, loss),
+        );
         let probes = probes
             .iter()
             .filter(|it| it.error.is_none() && loss.contains(it.to_ms) && !is_in_check(it.to_ms));
@@ -189,7 +199,7 @@ impl<'a> HeldOutage<'a> {
         let renewals = self.served().filter(|it| it.target.begins_session());
         if let Some(renewed_ms) = renewals.map(|it| it.at_ms).min() {
             // A health check may get a session that nothing uses.
-            let mut first_uses = self.evidence.first_uses_ms.values();
+            let mut first_uses = self.evidence.first_uses_ms.iter();
             let is_used =
                 first_uses.any(|ms| *ms >= renewed_ms && loss_at(&self.losses, *ms).is_some());
             return if is_used {
@@ -212,6 +222,10 @@ impl<'a> HeldOutage<'a> {
 
     fn served(&self) -> impl Iterator<Item = &'a UserRequest> {
         let losses = self.losses.iter();
-        losses.flat_map(|it| self.evidence.served_in(RequestSource::Application, it))
+        losses.flat_map(|it| {
+            self.evidence
+                .outages()
+                .served_in(RequestSource::Application, it)
+        })
     }
 }

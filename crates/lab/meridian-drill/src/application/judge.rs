@@ -5,7 +5,6 @@ mod claim_tests;
 mod comeback;
 mod commands;
 mod dependencies;
-mod diagnosis;
 mod proof;
 mod readability;
 #[cfg(test)]
@@ -14,7 +13,9 @@ pub(super) mod statement;
 #[cfg(test)]
 mod tests;
 
-use kms_failover::outage::FailureCause;
+use kms_failover::outage::{
+    FailureCause, MIN_HANG_MS, RequestBucket, RequestSource, UnmetRequest, loss_at,
+};
 use meridian_local::call_fault::key_name;
 use meridian_report::Verdict::{self, Failed, Inconclusive, Passed};
 use serde::Serialize;
@@ -26,16 +27,13 @@ use super::{
     hold::{HeldOutage, UserCommands},
     log::{ApplicationLog, CommandRun},
     recovery::{FaultRecovery, RecoveryState, recoveries, without_stalls},
-    requests::{RequestBucket, RequestSource, loss_at},
-    unmet::UnmetRequest,
 };
 use crate::{
     definition::{ApplicationPlan, Claim, Targets, Time},
     stalls::Stall,
     timeline::FaultWindow,
 };
-use diagnosis::{MIN_HANG_MS, diagnose};
-use statement::{CauseFound, CheckKind, SkippedTarget, Statement};
+use statement::{CauseFound, CheckKind, SkippedTarget, Statement, diagnose};
 
 const MAX_FINDINGS: usize = 10;
 

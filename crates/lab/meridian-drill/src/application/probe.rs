@@ -4,6 +4,7 @@ use bytes::Bytes;
 use http::{Request, header};
 use http_body_util::{BodyExt, Full};
 use kms_client::Endpoint;
+use kms_failover::outage::{RequestSource, UserRequest};
 use kms_os::{error::explain, table::escape_text};
 use meridian_runner::Environment;
 use std::{
@@ -16,7 +17,6 @@ use tokio::time::{sleep, timeout};
 use super::{
     SharedEvidence,
     process::{Launcher, run_to_end},
-    requests::{RequestSource, UserRequest},
 };
 use crate::{
     definition::{ApplicationPlan, Time, probe_endpoint},

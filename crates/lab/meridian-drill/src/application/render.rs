@@ -2,6 +2,7 @@
 
 mod sentences;
 
+use kms_failover::outage::{RequestBucket, UnmetRequest};
 use kms_os::table::escape_text;
 use meridian_report::Verdict::{self, Passed};
 use serde::Serialize;
@@ -15,8 +16,6 @@ use super::{
     },
     log::ApplicationLog,
     recovery::{FaultRecovery, RecoveryState},
-    requests::RequestBucket,
-    unmet::UnmetRequest,
 };
 use crate::{
     checks::Check,

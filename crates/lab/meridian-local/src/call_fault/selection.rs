@@ -3,6 +3,7 @@ use base64::{
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
 use kms_crypto::{GrantToken, ciphertext::Header};
+pub use kms_failover::outage::key_name;
 use kms_types::{Operation, Region};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -176,12 +177,6 @@ impl Selection {
 
 fn is_in<T>(list: &[T], is_it: impl Fn(&T) -> bool) -> bool {
     list.is_empty() || list.iter().any(is_it)
-}
-
-/// Reduces an ARN to its key id, or to `alias/NAME`.
-pub fn key_name(name: &str) -> &str {
-    let resource = name.rsplit(':').next().unwrap_or(name);
-    resource.strip_prefix("key/").unwrap_or(resource)
 }
 
 impl fmt::Display for Selection {

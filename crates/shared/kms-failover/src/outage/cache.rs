@@ -96,25 +96,26 @@ fn is_refill(served: &[&KeyTraffic<'_>], routine: &BTreeSet<&KeyJob>) -> bool {
 fn unrepeated<'a>(before: &'a [KeyTraffic<'_>], during: &[KeyTraffic<'_>]) -> Vec<&'a KeyJob> {
     let [at_home, routine] = [true, false].map(|is_lost| jobs(before, is_lost));
     let [failed, served] = [true, false].map(|is_lost| jobs(during, is_lost));
-    let mut open = purposes(
-        before
-            .iter()
-            .filter(|it| !routine.contains(&it.job) && !served.contains(&it.job)),
-    );
-    // A key may have another name in the survivor. Each stands for one job, first a failed one.
-    let mut others = purposes(
-        during
-            .iter()
-            .filter(|it| !it.is_to_lost_region && !at_home.contains(&it.job)),
-    );
+    let stayed = before
+        .iter()
+        .filter(|it| !routine.contains(&it.job) && !served.contains(&it.job));
+    let new = during
+        .iter()
+        .filter(|it| !it.is_to_lost_region && !at_home.contains(&it.job));
+    let mut open = purposes(stayed);
+    let mut successors = purposes(new);
+    // Each successor stands for one job. A job that has failed is the likeliest.
     open.sort_by_key(|(job, _)| !failed.contains(job));
-    open.retain(|(old, purpose)| {
-        let successor = others.iter().position(|(new, other)| {
-            (&new.operation, &new.context) == (&old.operation, &old.context)
-                && !routine.contains(new)
-                || other == purpose && failed.contains(old)
+    open.retain(|(old, old_purpose)| {
+        let successor = successors.iter().position(|(new, new_purpose)| {
+            // A key may have another name in the survivor.
+            let is_renamed = new.operation == old.operation
+                && new.context == old.context
+                && !routine.contains(new);
+            let is_retry = new_purpose == old_purpose && failed.contains(old);
+            is_renamed || is_retry
         });
-        successor.map(|index| others.remove(index)).is_none()
+        successor.map(|index| successors.remove(index)).is_none()
     });
     open.into_iter().map(|(job, _)| job).collect()
 }

@@ -1,6 +1,6 @@
 //! Why a program fails in an outage, and what usually fixes that.
 
-use super::{Obstacle, ObstacleKind};
+use super::{Obstacle, ObstacleKind, RequestTarget};
 use crate::Cause;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,13 +55,13 @@ impl FailureCause {
     }
 
     /// Returns the cause if nothing made up for a request to a lost Region.
-    pub fn of_unmet(service: &str, operation: &str) -> Self {
-        match (service, operation) {
-            ("sts", _) => Self::StsDependency,
-            ("iam", _) => Self::IamDependency,
-            ("kms", "UpdatePrimaryRegion") => Self::Promotion,
-            ("kms" | "cloudtrail", _) => Self::NoFailover,
-            _ => Self::ServiceDependency,
+    pub fn of_unmet(target: &RequestTarget) -> Self {
+        match target.service.as_str() {
+            "sts" => Self::StsDependency,
+            "iam" => Self::IamDependency,
+            _ if target.is_emulated() => Self::ServiceDependency,
+            _ if target.operation == "UpdatePrimaryRegion" => Self::Promotion,
+            _ => Self::NoFailover,
         }
     }
 

@@ -1,23 +1,22 @@
 //! Judges the application after the lost Regions have returned.
 
-use kms_failover::outage::FailureCause;
+use kms_failover::outage::{FailureCause, RequestSource, UserRequest, is_essential, returns_data};
 use meridian_local::key_use::uses_key;
 use meridian_report::Verdict::{Failed, Inconclusive};
 use std::collections::BTreeSet;
 
 use super::{
     Judgement, RecordedRun,
-    diagnosis::diagnose,
     statement::{
         CauseFound, Regions,
         Statement::{self, *},
+        diagnose,
     },
 };
 use crate::{
     application::{
         evidence::GatewayEvidence,
         log::{ApplicationLog, RegionReturn},
-        requests::{RequestSource, UserRequest, is_essential, returns_data},
     },
     definition::Claim,
 };

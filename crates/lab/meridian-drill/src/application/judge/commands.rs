@@ -1,18 +1,14 @@
 //! Judges the application's restarts, its check and its failover command.
 
-use kms_failover::outage::FailureCause;
+use kms_failover::outage::{FailureCause, RegionLoss, RequestSource, loss_at};
 use meridian_report::Verdict::{Failed, Inconclusive, Passed};
 
 use super::{
     Judgement, RecordedRun,
-    diagnosis::diagnose,
-    statement::{CauseFound, CheckKind, Statement::*},
+    statement::{CauseFound, CheckKind, Statement::*, diagnose},
 };
 use crate::{
-    application::{
-        log::{ApplicationLog, CommandRun},
-        requests::{RegionLoss, RequestSource, loss_at},
-    },
+    application::log::{ApplicationLog, CommandRun},
     definition::Claim,
     stalls::Overrun,
 };
@@ -105,6 +101,7 @@ impl Judgement {
             // If other requests fail over, the probes' requests must not be blamed for the check.
             if let Some(loss) = loss.filter(|it| {
                 !evidence
+                    .outages()
                     .served_in(RequestSource::Application, it)
                     .is_empty()
             }) {

@@ -1,25 +1,26 @@
 //! Judges what the application and the runbook asked of a lost Region.
 
 use clap::ValueEnum;
-use kms_failover::outage::FailureCause;
+use kms_failover::outage::{
+    FailureCause, RegionLoss, RequestSource, UnmetRequest, loss_at, purpose,
+};
 use meridian_local::{call_fault::Outcome, fault::Fault, key_use::uses_key};
 use meridian_report::Verdict::{self, Failed, Inconclusive, Passed};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Judgement, RecordedRun,
-    diagnosis::{cause_of_unmet, diagnose},
     statement::{
         CauseFound, CheckKind,
         Statement::{self, *},
+        diagnose,
     },
 };
 use crate::{
     application::{
         evidence::GatewayEvidence,
         hold::Renewal,
-        requests::{RegionLoss, RequestSource, loss_at, purpose},
-        unmet::UnmetRequest,
+        unmet::{claim_needing, extended_rto},
     },
     definition::Claim,
     recovery::LONG_MS,
@@ -73,7 +74,9 @@ impl Judgement {
 
     fn judge_unmet(&mut self, run: &RecordedRun<'_>, evidence: &GatewayEvidence) {
         let steady = evidence.steady_losses(run.faults, run.end_ms);
-        let mut unmet = evidence.unmet(&steady, run.rto_ms(), run.stalls);
+        let mut unmet = evidence
+            .outages()
+            .unmet(&steady, |loss| extended_rto(loss, run.rto_ms(), run.stalls));
         for request in unmet
             .iter_mut()
             .filter(|it| it.source == RequestSource::Application)
@@ -165,8 +168,10 @@ impl Judgement {
         verdict: Verdict,
         state: fn(Vec<UnmetRequest>) -> Statement,
     ) -> Statement {
-        for claim in BTreeSet::from_iter(requests.iter().filter_map(UnmetRequest::claim)) {
-            let own = requests.iter().filter(|it| it.claim() == Some(claim));
+        for claim in BTreeSet::from_iter(requests.iter().filter_map(claim_needing)) {
+            let own = requests
+                .iter()
+                .filter(|it| claim_needing(it) == Some(claim));
             self.object(claim, verdict, &state(own.cloned().collect()));
         }
         state(requests.to_vec())
@@ -185,8 +190,11 @@ impl Judgement {
         let is_explained = !self.findings.is_empty();
         for it in of_runbook {
             self.add_finding(
-                CauseFound::new(cause_of_unmet(&it.target), RequestFailed(it.clone().into()))
-                    .about([&it.target.operation]),
+                CauseFound::new(
+                    FailureCause::of_unmet(&it.target),
+                    RequestFailed(it.clone().into()),
+                )
+                .about([&it.target.operation]),
             );
         }
         // The faults in which its probes or a restart failed are explained already.
@@ -248,7 +256,7 @@ fn is_needed_only_to_start(
     let restarts = run.application.map_or(&[][..], |it| &it.restarts);
     let served = steady
         .iter()
-        .flat_map(|it| evidence.served_in(RequestSource::Application, it));
+        .flat_map(|it| evidence.outages().served_in(RequestSource::Application, it));
     let same = Vec::from_iter(served.filter(|it| it.purpose() == purpose(&request.target)));
     let are_within = |slack_ms: u64| {
         let is_at_start = |at_ms| {

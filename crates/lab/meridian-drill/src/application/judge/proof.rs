@@ -2,7 +2,10 @@
 //! did in each kind of steady fault.
 
 use clap::ValueEnum;
-use kms_failover::outage::{CacheState, FailureCause};
+use kms_failover::outage::{
+    CacheState, FailureCause, RegionLoss, RequestSource, UserRequest, is_essential, loss_at,
+    returns_data,
+};
 use kms_types::KeyId;
 use meridian_local::{ADMINISTRATOR, key_use::uses_key};
 use meridian_report::Verdict::{Failed, Inconclusive, Passed};
@@ -17,13 +20,8 @@ use super::{
 };
 use crate::{
     application::{
-        earlier::Read,
-        evidence::GatewayEvidence,
-        hold::Renewal,
-        log::ApplicationLog,
-        recovery::FaultRecovery,
-        requests::{RegionLoss, RequestSource, UserRequest, is_essential, loss_at, returns_data},
-        unmet::claim_of,
+        earlier::Read, evidence::GatewayEvidence, hold::Renewal, log::ApplicationLog,
+        recovery::FaultRecovery, unmet::claim_of,
     },
     definition::Claim,
 };
@@ -259,7 +257,9 @@ impl<'a> Proof<'a> {
     }
 
     fn probes_after_unwrap(&self, evidence: &GatewayEvidence, period: &Period) -> bool {
-        let served = evidence.served_in(RequestSource::Application, &period.loss);
+        let served = evidence
+            .outages()
+            .served_in(RequestSource::Application, &period.loss);
         let unwraps = served.iter().filter(|it| it.purpose() == "Decrypt");
         unwraps.map(|it| it.at_ms).min().is_some_and(|at_ms| {
             let mut good = self
@@ -279,7 +279,7 @@ impl<'a> Proof<'a> {
             it.has_failed() && it.purpose() == "Encrypt" && period.loss.contains(it.at_ms)
         });
         has_failed
-            && evidence.writes_in_both(&period.loss)
+            && evidence.outages().writes_in_both(&period.loss)
             && !self.writes_only_for_probes(evidence)
     }
 
@@ -372,7 +372,7 @@ impl<'a> Proof<'a> {
         let sources = [RequestSource::Check, RequestSource::Application];
         let mut served = sources
             .into_iter()
-            .flat_map(|it| evidence.served_in(it, loss));
+            .flat_map(|it| evidence.outages().served_in(it, loss));
         let has_read = served.any(|read| {
             let mut periods = periods.iter();
             read.target.service == store
@@ -492,7 +492,9 @@ impl<'a> Proof<'a> {
         }
         self.check_sts()?;
         self.in_each_kind(|period| {
-            let served = evidence.served_in(RequestSource::Application, &period.loss);
+            let served = evidence
+                .outages()
+                .served_in(RequestSource::Application, &period.loss);
             let uses_key = served
                 .iter()
                 .any(|it| it.target.service == "kms" && is_essential(&it.target));
@@ -559,7 +561,9 @@ impl<'a> Proof<'a> {
 }
 
 fn writes_in<'a>(evidence: &'a GatewayEvidence, period: &Period) -> Vec<&'a UserRequest> {
-    let mut served = evidence.served_in(RequestSource::Application, &period.loss);
+    let mut served = evidence
+        .outages()
+        .served_in(RequestSource::Application, &period.loss);
     served.retain(|it| is_write(it));
     served
 }

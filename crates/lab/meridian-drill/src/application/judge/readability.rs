@@ -1,5 +1,6 @@
 //! Judges the application's data without a lost Region.
 
+use kms_failover::outage::RequestSource;
 use meridian_local::call_fault::key_name;
 use meridian_report::Verdict::{Failed, Inconclusive, Passed};
 
@@ -11,7 +12,6 @@ use crate::{
     application::{
         data::{DataReport, KeyObstacle},
         evidence::GatewayEvidence,
-        requests::RequestSource,
     },
     definition::Claim,
 };

@@ -1,13 +1,15 @@
 //! What the judge can say, as values. A `String` is a name, or the output of a user's command, and
 //! no rule reads it.
 
-use kms_failover::outage::{FailureCause, KeyJob, Obstacle};
+use kms_failover::outage::{
+    self, FailureCause, KeyJob, Obstacle, RequestSource, Sequel, UnmetRequest,
+};
 use kms_types::{KeyId, Region};
 use meridian_local::recording::{RequestResult, RequestTarget};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
 use crate::{
-    application::{data::KeyObstacle, recovery::FaultRecovery, unmet::UnmetRequest},
+    application::{data::KeyObstacle, evidence::GatewayEvidence, recovery::FaultRecovery},
     definition::Claim,
 };
 
@@ -45,19 +47,6 @@ pub(crate) struct CauseFound {
     pub(crate) seen: Statement,
     /// The names of the key or resource that it is about, if any.
     subject: BTreeSet<String>,
-}
-
-/// What followed a request that did not succeed.
-#[derive(Debug, Clone)]
-pub(crate) enum Sequel {
-    Unknown,
-    Waited { ms: u64 },
-    NeedsBothRegions,
-    OthersFailedOver,
-    NotSentElsewhere,
-    ServedElsewhereAfter { ms: u64 },
-    SometimesFailedOver,
-    Obstacle(Obstacle),
 }
 
 /// One result, or the reason why there is none.
@@ -257,6 +246,31 @@ pub(crate) enum MissingRead {
     NoDataUsed,
     Any,
     OfKey(KeyId),
+}
+
+/// Explains why the application or its check failed in `period`.
+pub(super) fn diagnose(
+    evidence: &GatewayEvidence,
+    source: RequestSource,
+    period: Range<u64>,
+    has_relapsed: bool,
+    wait_ms: u64,
+) -> Vec<CauseFound> {
+    let obstacles = |target: &RequestTarget, code: &str| evidence.refusals.obstacles(target, code);
+    let all = outage::diagnose(
+        evidence.outages(),
+        &obstacles,
+        source,
+        period,
+        has_relapsed,
+        wait_ms,
+    );
+    let found = all.into_iter().map(|it| {
+        let target = it.request.target.clone().into();
+        let seen = Statement::Request(target, it.request.result.clone(), it.sequel);
+        CauseFound::new(it.cause, seen).about(it.subject)
+    });
+    found.collect()
 }
 
 impl CauseFound {

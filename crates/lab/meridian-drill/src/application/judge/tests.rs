@@ -702,6 +702,8 @@ fn data_in_other_services_and_failures_of_unknown_programs_are_not_reported_as_f
         at_ms: 5_000,
         ..request("iam:CreateUser", HOME, unavailable())
     };
-    run.evidence.requests.add(RequestSource::Other, &unknown);
+    // Without an application, every request to a shared cluster is another program's.
+    (run.evidence.is_shared, run.evidence.application_from_ms) = (true, None);
+    run.evidence.add(unknown);
     assert_eq!(outcome(&run.judge(service, true)), Inconclusive);
 }

@@ -1,15 +1,13 @@
 //! The words for each statement of the judge.
 
-use kms_failover::outage::KeyJob;
+use kms_failover::outage::{KeyJob, RequestSource, Sequel, UnmetRequest};
 use kms_types::Region;
 use meridian_local::recording::{RequestResult, RequestTarget};
 
 use crate::{
     application::{
-        judge::statement::{MissingRead, Regions, Sequel, Statement},
+        judge::statement::{MissingRead, Regions, Statement},
         recovery::{FaultRecovery, MIN_STABLE_MS, RecoveryState},
-        requests::RequestSource,
-        unmet::UnmetRequest,
     },
     wording::{counted, time},
 };

@@ -1,40 +1,61 @@
-//! Explains an outage of the application by its own requests. Pure.
+//! Explains an outage of the application by its own requests.
 
-use kms_failover::outage::{FailureCause, Obstacle};
-use meridian_local::{
-    key_use::uses_key,
-    recording::{RequestResult, RequestTarget},
-};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
 };
 
-use super::statement::{CauseFound, Sequel, Statement};
-use crate::application::{
-    evidence::GatewayEvidence,
-    requests::{RequestSource, UserRequest, is_essential, loss_at},
+use super::{
+    FailureCause, Obstacle, OutageHistory, RequestResult, RequestSource, RequestTarget,
+    UserRequest, is_essential, loss_at, uses_key,
 };
 
 /// A shorter wait for a silent Region is an ordinary timeout.
-pub(super) const MIN_HANG_MS: u64 = 5_000;
+pub const MIN_HANG_MS: u64 = 5_000;
 /// A failover within this time of the first failure is not slow.
 const PROMPT_MS: u64 = 1_000;
 
+/// The cause of a failure, with the request that shows it.
+#[derive(Debug, Clone)]
+pub struct Diagnosis<'a> {
+    pub cause: FailureCause,
+    pub request: &'a UserRequest,
+    pub sequel: Sequel,
+    /// The key or resource that the cause is about, if any.
+    pub subject: Option<&'a str>,
+}
+
+/// What followed a request that did not succeed.
+#[derive(Debug, Clone)]
+pub enum Sequel {
+    Unknown,
+    Waited { ms: u64 },
+    NeedsBothRegions,
+    OthersFailedOver,
+    NotSentElsewhere,
+    ServedElsewhereAfter { ms: u64 },
+    SometimesFailedOver,
+    Obstacle(Obstacle),
+}
+
+/// Returns what keeps a survivor from serving a request that it refuses with this code.
+pub type ObstacleFinder<'a> = &'a dyn Fn(&RequestTarget, &str) -> Vec<Obstacle>;
+
 /// Explains why the application or its check failed in `period`. `has_relapsed` is set if it
 /// failed on and off, and `wait_ms` is its longest probe in that time.
-pub(super) fn diagnose(
-    evidence: &GatewayEvidence,
+pub fn diagnose<'a>(
+    history: OutageHistory<'a>,
+    obstacles: ObstacleFinder<'_>,
     source: RequestSource,
     period: Range<u64>,
     has_relapsed: bool,
     wait_ms: u64,
-) -> Vec<CauseFound> {
-    let all = evidence.requests.of(source);
+) -> Vec<Diagnosis<'a>> {
+    let all = history.requests.of(source);
     let during = Vec::from_iter(all.clone().filter(|it| period.contains(&it.at_ms)));
     let failed = during.iter().filter(|it| it.has_failed());
     let failing = BTreeSet::from_iter(failed.clone().map(|it| &it.target.region));
-    let losses = evidence
+    let losses = history
         .losses
         .iter()
         .filter(|it| it.from_ms < period.end && period.start < it.to_ms);
@@ -52,7 +73,7 @@ pub(super) fn diagnose(
     );
 
     // A refusal that it also gets without a fault is one that it expects.
-    let calm_ms = evidence
+    let calm_ms = history
         .losses
         .first()
         .map_or(period.start, |it| it.from_ms.min(period.start));
@@ -70,7 +91,7 @@ pub(super) fn diagnose(
     let mut findings = Vec::new();
     let mut explained = served.clone();
     for request in refused {
-        let found = explain_refusal(evidence, request);
+        let found = explain_refusal(history, obstacles, request);
         explained.extend((!found.is_empty()).then(|| request.purpose()));
         findings.extend(found);
     }
@@ -80,7 +101,7 @@ pub(super) fn diagnose(
         in_lost.entry(request.purpose()).or_default().push(*request);
     }
     let outage = Outage {
-        evidence,
+        history,
         source,
         period,
         has_relapsed,
@@ -119,7 +140,7 @@ pub(super) fn diagnose(
             let is_data_plane = it.target.service == "kms" || it.target.is_emulated();
             let cause = match is_data_plane || served.contains(it.purpose()) {
                 true => FailureCause::FailedRequests,
-                false => cause_of_unmet(&it.target),
+                false => FailureCause::of_unmet(&it.target),
             };
             found(cause, it, Sequel::Unknown)
         })),
@@ -128,17 +149,17 @@ pub(super) fn diagnose(
 
 /// A time in which the application failed.
 struct Outage<'a> {
-    evidence: &'a GatewayEvidence,
+    history: OutageHistory<'a>,
     source: RequestSource,
     period: Range<u64>,
     has_relapsed: bool,
     wait_ms: u64,
 }
 
-impl Outage<'_> {
+impl<'a> Outage<'a> {
     /// Returns the longest wait in this time for a response to a request of this kind.
     fn waited_ms(&self, request: &UserRequest) -> u64 {
-        let same = self.evidence.requests.of(self.source).filter(|it| {
+        let same = self.history.requests.of(self.source).filter(|it| {
             it.result == RequestResult::NoResponse
                 && it.purpose() == request.purpose()
                 && it.end_ms() > self.period.start
@@ -148,7 +169,7 @@ impl Outage<'_> {
     }
 
     /// Explains a request that a lost Region left unanswered.
-    fn explain(&self, request: &UserRequest) -> CauseFound {
+    fn explain(&self, request: &'a UserRequest) -> Diagnosis<'a> {
         let waited_ms = self.wait_ms.max(self.waited_ms(request));
         if request.result == RequestResult::NoResponse && waited_ms >= MIN_HANG_MS {
             return found(
@@ -158,11 +179,11 @@ impl Outage<'_> {
             );
         }
         let losses = self
-            .evidence
+            .history
             .losses
             .iter()
             .filter(|it| it.from_ms < self.period.end);
-        let moved = losses.flat_map(|it| self.evidence.served_in(self.source, it));
+        let moved = losses.flat_map(|it| self.history.served_in(self.source, it));
         let (now, earlier): (Vec<_>, Vec<_>) = moved
             .filter(|it| it.at_ms < self.period.end)
             .partition(|it| it.at_ms >= self.period.start);
@@ -173,7 +194,7 @@ impl Outage<'_> {
             .saturating_sub(PROMPT_MS)
             .max(self.period.start)
             ..request.end_ms().saturating_add(PROMPT_MS);
-        let is_prompt = self.evidence.requests.of(self.source).any(|it| {
+        let is_prompt = self.history.requests.of(self.source).any(|it| {
             it.has_succeeded()
                 && is_same(&&it)
                 && it.target.region != request.target.region
@@ -183,12 +204,12 @@ impl Outage<'_> {
         let moves_others = is_kms && now.iter().any(|it| uses_key(&it.target.operation));
         // A health check may encrypt in each Region, beside a job that only generates data keys.
         let is_other_job = request.target.operation != "Encrypt"
-            && self.evidence.requests.of(self.source).any(|it| {
+            && self.history.requests.of(self.source).any(|it| {
                 it.target.operation == "Encrypt" && it.target.region == request.target.region
             });
         let writes_in_both = !is_other_job
-            && loss_at(&self.evidence.losses, request.at_ms).is_some_and(|it| {
-                request.purpose() == "Encrypt" && self.evidence.writes_in_both(it)
+            && loss_at(self.history.losses, request.at_ms).is_some_and(|it| {
+                request.purpose() == "Encrypt" && self.history.writes_in_both(it)
             });
         let (cause, sequel) = match first_move_ms {
             _ if writes_in_both && !self.has_relapsed && (is_prompt || first_move_ms.is_none()) => {
@@ -203,8 +224,8 @@ impl Outage<'_> {
                 _ => (FailureCause::PartialFailover, Sequel::OthersFailedOver),
             },
             None if !is_kms || !earlier.iter().any(|it| is_same(&it)) => {
-                let resource = request.target.key.iter().filter(|_| !is_kms);
-                let cause = cause_of_unmet(&request.target);
+                let resource = request.target.key.as_deref().filter(|_| !is_kms);
+                let cause = FailureCause::of_unmet(&request.target);
                 return found(cause, request, Sequel::NotSentElsewhere).about(resource);
             }
             Some(at_ms) if !self.has_relapsed && !is_prompt => {
@@ -220,13 +241,17 @@ impl Outage<'_> {
     }
 }
 
-fn explain_refusal(evidence: &GatewayEvidence, request: &UserRequest) -> Vec<CauseFound> {
+fn explain_refusal<'a>(
+    history: OutageHistory<'_>,
+    obstacles: ObstacleFinder<'_>,
+    request: &'a UserRequest,
+) -> Vec<Diagnosis<'a>> {
     let RequestResult::Refused(code) = &request.result else {
         return Vec::new();
     };
     let RequestTarget { region, key, .. } = &request.target;
     let named_region = key.as_deref().and_then(|name| name.split(':').nth(3));
-    let cause = match loss_at(&evidence.losses, request.at_ms) {
+    let cause = match loss_at(history.losses, request.at_ms) {
         Some(loss) if loss.lost.contains(region) => return Vec::new(),
         Some(loss) if !loss.survivors.contains(region) => FailureCause::UnknownRegion,
         None => FailureCause::RefusedRequests,
@@ -237,22 +262,18 @@ fn explain_refusal(evidence: &GatewayEvidence, request: &UserRequest) -> Vec<Cau
         Some(_) if named_region.is_some_and(|named| named != region.as_str()) => {
             FailureCause::PinnedArn
         }
-        Some(_) => match evidence
-            .refusals
-            .obstacles(&request.target, code)
-            .as_slice()
-        {
+        Some(_) => match obstacles(&request.target, code).as_slice() {
             [] => FailureCause::RefusedRequests,
             obstacles => {
                 let finding = |obstacle: &Obstacle| {
                     found(obstacle.into(), request, Sequel::Obstacle(obstacle.clone()))
-                        .about([request.key_name()])
+                        .about(Some(request.key_name()))
                 };
                 return obstacles.iter().map(finding).collect();
             }
         },
     };
-    vec![found(cause, request, Sequel::Unknown).about([request.key_name()])]
+    vec![found(cause, request, Sequel::Unknown).about(Some(request.key_name()))]
 }
 
 /// Each service has its own code, such as `NoSuchBucket` or `ParameterNotFound`.
@@ -261,14 +282,17 @@ fn is_about_missing_resource(code: &str) -> bool {
     parts.iter().any(|part| code.contains(part))
 }
 
-pub(super) fn cause_of_unmet(target: &RequestTarget) -> FailureCause {
-    FailureCause::of_unmet(&target.service, &target.operation)
+fn found(cause: FailureCause, request: &UserRequest, sequel: Sequel) -> Diagnosis<'_> {
+    Diagnosis {
+        cause,
+        request,
+        sequel,
+        subject: None,
+    }
 }
 
-fn found(cause: FailureCause, request: &UserRequest, sequel: Sequel) -> CauseFound {
-    let target = request.target.clone().into();
-    CauseFound::new(
-        cause,
-        Statement::Request(target, request.result.clone(), sequel),
-    )
+impl<'a> Diagnosis<'a> {
+    fn about(self, subject: Option<&'a str>) -> Self {
+        Self { subject, ..self }
+    }
 }

@@ -1,13 +1,10 @@
-//! The requests of the user's programs, each attributed to its source. Pure.
+//! The requests of the user's programs, each attributed to its source.
 
 use kms_types::Region;
-use meridian_local::{
-    call_fault::key_name,
-    key_use::{encrypts, uses_key},
-    recording::{RecordedRequest, RequestResult, RequestTarget},
-};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+use super::{RequestResult, RequestTarget, key_name, purpose};
 
 /// Equal requests that arrive within this time share an entry, if it is among the newest.
 const MERGE_MS: u64 = 100;
@@ -17,8 +14,7 @@ const MAX_BUCKETS: u64 = 200;
 const MIN_BUCKET_MS: u64 = 250;
 
 /// Who sent a request. The drill's own requests are not recorded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[cfg_attr(test, derive(serde::Deserialize))]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RequestSource {
     /// The application's setup command.
@@ -34,33 +30,31 @@ pub enum RequestSource {
 }
 
 /// One request, or several equal ones.
-#[derive(Debug, Clone, Serialize)]
-#[cfg_attr(test, derive(serde::Deserialize))]
-pub(super) struct UserRequest {
-    pub(super) source: RequestSource,
-    pub(super) at_ms: u64,
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct UserRequest {
+    pub source: RequestSource,
+    pub at_ms: u64,
     /// Absent while it is pending.
-    pub(super) took_ms: Option<u64>,
-    pub(super) target: RequestTarget,
+    pub took_ms: Option<u64>,
+    pub target: RequestTarget,
     /// The names in its encryption context.
     #[serde(default)]
-    pub(super) context: Vec<String>,
+    pub context: Vec<String>,
     /// Whether a service such as S3 has sent it, with success, for the program.
     #[serde(default)]
-    pub(super) is_by_service: bool,
-    pub(super) result: RequestResult,
-    pub(super) count: u64,
+    pub is_by_service: bool,
+    pub result: RequestResult,
+    pub count: u64,
 }
 
 /// A period in which the same Regions were unavailable.
-#[derive(Debug, Clone, Default, Serialize)]
-#[cfg_attr(test, derive(serde::Deserialize))]
-pub(super) struct RegionLoss {
-    pub(super) lost: BTreeSet<Region>,
-    pub(super) survivors: Vec<Region>,
-    pub(super) from_ms: u64,
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct RegionLoss {
+    pub lost: BTreeSet<Region>,
+    pub survivors: Vec<Region>,
+    pub from_ms: u64,
     /// `u64::MAX` while it lasts.
-    pub(super) to_ms: u64,
+    pub to_ms: u64,
 }
 
 /// The application's requests to one Region in a short time, by result.
@@ -76,37 +70,25 @@ pub struct RequestBucket {
     pub results: BTreeMap<&'static str, u64>,
 }
 
-#[derive(Debug, Clone, Default, Serialize)]
-#[cfg_attr(test, derive(serde::Deserialize))]
-pub(super) struct RequestLog {
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct RequestLog {
     ended: Vec<UserRequest>,
     pending: BTreeMap<u64, UserRequest>,
 }
 
 impl RequestLog {
     /// Returns `false` if the log is full.
-    pub(super) fn add(&mut self, source: RequestSource, request: &RecordedRequest) -> bool {
-        let names = request.context.iter().filter_map(|it| it.split('=').next());
-        let new = UserRequest {
-            is_by_service: request.uses.iter().any(|it| it.caller.is_service()),
-            context: names.map(str::to_owned).collect(),
-            source,
-            at_ms: request.at_ms,
-            took_ms: request.took_ms,
-            target: request.target.clone(),
-            result: request.result.clone(),
-            count: 1,
-        };
+    pub fn add(&mut self, id: u64, new: UserRequest) -> bool {
         if new.took_ms.is_none() {
-            self.pending.insert(request.id, new);
+            self.pending.insert(id, new);
             return true;
         }
-        self.pending.remove(&request.id);
+        self.pending.remove(&id);
         let is_full = self.ended.len() >= MAX_ENTRIES;
         let equal = self.ended.iter_mut().rev().take(MERGE_DEPTH).find(|it| {
             it.at_ms.abs_diff(new.at_ms) < MERGE_MS
                 && it.context == new.context
-                && (it.source, &it.target, &it.result) == (source, &new.target, &new.result)
+                && (it.source, &it.target, &it.result) == (new.source, &new.target, &new.result)
         });
         match equal {
             Some(equal) => equal.count += 1,
@@ -117,13 +99,13 @@ impl RequestLog {
     }
 
     /// Attributes what has so far counted as the application's to other programs.
-    pub(super) fn disown(&mut self) {
+    pub fn disown(&mut self) {
         let all = self.ended.iter_mut().chain(self.pending.values_mut());
         all.filter(|it| it.source == RequestSource::Application)
             .for_each(|it| it.source = RequestSource::Other);
     }
 
-    pub(super) fn of(&self, source: RequestSource) -> impl Iterator<Item = &UserRequest> + Clone {
+    pub fn of(&self, source: RequestSource) -> impl Iterator<Item = &UserRequest> + Clone {
         self.ended
             .iter()
             .chain(self.pending.values())
@@ -131,11 +113,7 @@ impl RequestLog {
     }
 
     /// Counts the KMS requests of `source` that have ended and match.
-    pub(super) fn count(
-        &self,
-        source: RequestSource,
-        matches: impl Fn(&UserRequest) -> bool,
-    ) -> u64 {
+    pub fn count(&self, source: RequestSource, matches: impl Fn(&UserRequest) -> bool) -> u64 {
         let ended = self
             .of(source)
             .filter(|it| it.took_ms.is_some() && it.target.service == "kms");
@@ -143,7 +121,7 @@ impl RequestLog {
     }
 
     /// Sums up the application's requests for a chart.
-    pub(super) fn buckets(&self, end_ms: u64) -> Vec<RequestBucket> {
+    pub fn buckets(&self, end_ms: u64) -> Vec<RequestBucket> {
         let length_ms = (end_ms / MAX_BUCKETS + 1).next_multiple_of(MIN_BUCKET_MS);
         let mut buckets: BTreeMap<_, BTreeMap<_, u64>> = BTreeMap::new();
         for request in self.of(RequestSource::Application) {
@@ -167,23 +145,23 @@ impl RequestLog {
 }
 
 impl RegionLoss {
-    pub(super) fn contains(&self, at_ms: u64) -> bool {
+    pub fn contains(&self, at_ms: u64) -> bool {
         (self.from_ms..self.to_ms).contains(&at_ms)
     }
 
     /// Whether the Region is lost. A fault that loses none may affect any.
-    pub(super) fn affects(&self, region: &Region) -> bool {
+    pub fn affects(&self, region: &Region) -> bool {
         self.lost.is_empty() || self.lost.contains(region)
     }
 }
 
 impl UserRequest {
-    pub(super) fn has_succeeded(&self) -> bool {
+    pub fn has_succeeded(&self) -> bool {
         self.result == RequestResult::Succeeded
     }
 
     /// Whether it met an outage, as opposed to a refusal.
-    pub(super) fn has_failed(&self) -> bool {
+    pub fn has_failed(&self) -> bool {
         matches!(
             self.result,
             RequestResult::Failed(_) | RequestResult::NoResponse
@@ -191,49 +169,19 @@ impl UserRequest {
     }
 
     /// Returns `u64::MAX` while it is pending.
-    pub(super) fn end_ms(&self) -> u64 {
+    pub fn end_ms(&self) -> u64 {
         self.took_ms.map_or(u64::MAX, |ms| self.at_ms + ms)
     }
 
-    pub(super) fn key_name(&self) -> &str {
+    pub fn key_name(&self) -> &str {
         key_name(self.target.key.as_deref().unwrap_or_default())
     }
 
-    pub(super) fn purpose(&self) -> &str {
+    pub fn purpose(&self) -> &str {
         purpose(&self.target)
     }
 }
 
-/// Equal for operations that can replace each other.
-pub(super) fn purpose(target: &RequestTarget) -> &str {
-    match target.operation.as_str() {
-        operation if encrypts(operation) => "Encrypt",
-        operation => operation,
-    }
-}
-
-pub(super) fn loss_at(losses: &[RegionLoss], at_ms: u64) -> Option<&RegionLoss> {
+pub fn loss_at(losses: &[RegionLoss], at_ms: u64) -> Option<&RegionLoss> {
     losses.iter().find(|it| it.contains(at_ms))
-}
-
-/// Whether a request uses a key, fetches credentials, or reads or writes the application's data.
-pub(super) fn is_essential(target: &RequestTarget) -> bool {
-    const TELEMETRY: [&str; 3] = ["logs", "monitoring", "xray"];
-    const QUERIES: [&str; 3] = ["Describe", "Head", "List"];
-    match target.is_emulated() {
-        true => {
-            !TELEMETRY.contains(&target.service.as_str())
-                && !QUERIES.iter().any(|it| target.operation.starts_with(it))
-        }
-        false => {
-            uses_key(&target.operation)
-                || target.service == "sts" && target.operation != "GetCallerIdentity"
-        }
-    }
-}
-
-/// Whether an emulated service responds with stored data.
-pub(super) fn returns_data(target: &RequestTarget) -> bool {
-    let reads = ["Get", "BatchGet", "TransactGet", "Query", "Scan", "Execute"];
-    reads.iter().any(|it| target.operation.starts_with(it))
 }
