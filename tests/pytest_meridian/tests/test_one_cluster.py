@@ -232,6 +232,96 @@ def test_the_decorator_also_covers_what_pytest_does_not_run(pytester, aws):
     assert aws == []
 
 
+def test_unittest_covers_a_class_and_fails_only_the_test_whose_fault_has_missed(pytester, aws):
+    script = pytester.makepyfile(
+        """
+        import boto3, unittest
+        from pytest_meridian import mock_kms
+
+        KMS = boto3.client("kms", "us-east-1")
+
+        @mock_kms
+        class Faults(unittest.TestCase):
+            @classmethod
+            def tearDownClass(cls):
+                KMS.create_key()
+
+            def test_1_missed(self):
+                with mock_kms() as kms:
+                    kms.chaos.fail_calls("Decrypt", silence=True)
+                KMS.create_key()
+
+            def test_2_starts_empty(self):
+                assert KMS.list_keys()["Keys"] == []
+
+        @mock_kms
+        class Shared(unittest.TestCase):
+            @classmethod
+            def setUpClass(cls):
+                cls.addClassCleanup(KMS.list_keys)
+                cls.key = KMS.create_key()["KeyMetadata"]["KeyId"]
+
+            def test_1_with_a_fault(self):
+                with mock_kms() as kms:
+                    kms.chaos.fail_calls("ListKeys", error="NotFoundException", may_miss=True)
+
+            def test_2_has_the_key_of_the_class(self):
+                assert [key["KeyId"] for key in KMS.list_keys()["Keys"]] == [self.key]
+
+        if __name__ == "__main__":
+            unittest.main()
+        """
+    )
+    lines = ["FAIL: test_1_missed*", "*no request matched*", "Ran 4 tests*", "FAILED (failures=1)"]
+    pytester.runpython(script).stderr.fnmatch_lines(lines)
+    pytester.runpytest_subprocess().assert_outcomes(passed=3, failed=1)
+    assert aws == []
+
+
+def test_children_and_faults_of_a_fixture_that_outlasts_the_test_are_covered(pytester, aws):
+    pytester.makepyfile(
+        """
+        import os, pytest, subprocess, sys
+
+        CHILD = "AWS_MAX_ATTEMPTS=1 " + sys.executable + " -c 'import boto3; boto3.client(\\"kms\\").list_keys()'"
+
+        def children_fail():
+            return {bool(os.system(CHILD)), bool(subprocess.call(CHILD, shell=True, env=dict(os.environ)))}
+
+        @pytest.fixture(scope="module")
+        def without_cluster():
+            os.environ["AWS_ACCESS_KEY_ID"] = "test"
+            assert children_fail() == {True}
+            yield
+            assert subprocess.call(CHILD, shell=True)
+
+        @pytest.fixture(scope="class", params=["ListKeys", "Decrypt"])
+        def fault(kms_cluster, request):
+            if request.param == "ListKeys":
+                assert children_fail() == {False}
+            kms_cluster.chaos.fail_calls(request.param, delay_ms=1)
+
+        def test_fresh(without_cluster, kms_fresh): pass
+
+        class TestShared:
+            def test_no_request(self, fault): pass
+
+            def test_request(self, fault, kms_client):
+                kms_client().list_keys()
+
+            def test_last(self): pass
+
+        def test_the_shell_is_back_with_the_changes_of_fixtures():
+            assert os.environ["AWS_ACCESS_KEY_ID"] == "test"
+            assert os.popen("echo $AWS_PROFILE").read() == "work\\n" and not os.system("test $AWS_PROFILE = work")
+        """
+    )
+    result = pytester.runpytest_subprocess("--meridian-regions=us-east-1")
+    result.assert_outcomes(passed=7, errors=1)
+    result.stdout.fnmatch_lines(["*no request matched*Decrypt*"])
+    assert aws == []
+
+
 @pytest.fixture(scope="module")
 def aiobotocore():
     """Of a wider scope than `aws`, whose proxy would keep pip from its index."""

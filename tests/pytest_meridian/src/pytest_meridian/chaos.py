@@ -59,11 +59,12 @@ class Chaos:
         """The faults that were injected through this object, as `meridian local faults --json` lists them."""
         return [fault for fault in self._listed() if fault["id"] in self.fault_ids]
 
-    def unmatched(self) -> list[str]:
+    def unmatched(self, fault_ids: list[int] | None = None) -> list[str]:
         """A message for each `fail_calls` of the cluster that no request has matched, unless it may miss."""
-        listed = {fault["id"]: fault for fault in self._listed()} if self.cluster.unchecked_faults else {}
+        fault_ids = self.cluster.unchecked_faults if fault_ids is None else fault_ids
+        listed = {fault["id"]: fault for fault in self._listed()} if fault_ids else {}
         messages = []
-        for fault_id in self.cluster.unchecked_faults:
+        for fault_id in fault_ids:
             fault = listed.get(fault_id, {})
             if "matches" not in fault:
                 messages.append(f"cannot check fault {fault_id}, because the cluster does not list its matches")

@@ -111,7 +111,7 @@ class MockKms:
         if inspect.isfunction(test):
             test = self._in_block(test)
         elif inspect.isclass(test) and issubclass(test, unittest.TestCase):
-            test.run = self._in_block(test.run)  # type: ignore[method-assign]
+            self._cover_test_case(test)
         return pytest.mark.usefixtures("kms_fresh")(test)
 
     def __enter__(self) -> Any:
@@ -122,6 +122,40 @@ class MockKms:
 
     def __exit__(self, *error: Any) -> None:
         self._blocks.pop().__exit__(*error)
+
+    def _cover_test_case(self, test: Any) -> None:
+        run, call_method = self._in_block(test.run), test._callTestMethod
+
+        def run_covered(case: unittest.TestCase, *args: Any, **kwargs: Any) -> Any:
+            case.addCleanup(end_test, self.is_open)
+            return run(case, *args, **kwargs)
+
+        def end_test(is_in_outer_block: bool) -> None:
+            with Scope.hold() as scope:
+                # A check at the end of the block would raise outside of the test, and end the whole run.
+                scope.forget_problems()
+                for cluster in scope.clusters:
+                    if is_in_outer_block and cluster.chaos.fault_ids:
+                        cluster.chaos.undo()
+
+        def call_and_check(case: unittest.TestCase, method: Callable[[], object]) -> None:
+            call_method(case, method)
+            with Scope.hold() as scope, _as_assertion():
+                scope.check()
+
+        test.run, test._callTestMethod = run_covered, call_and_check
+        for name in ("setUpClass", "tearDownClass", "doClassCleanups"):
+            setattr(test, name, self._in_class_block(inspect.getattr_static(test, name)))
+
+    def _in_class_block(self, method: Any) -> Any:
+        """The first request opens a block for the rest of the class. Without one, each test starts empty."""
+
+        def call(cls: type[unittest.TestCase]) -> None:
+            with Scope.hold() as scope, pytest.MonkeyPatch.context() as patches, scope.lead_children(), _as_assertion():
+                patches.setattr(scope.redirection, "find_destination", lambda: cls.enterClassContext(self))
+                method.__get__(None, cls)()
+
+        return classmethod(call)
 
     def _in_block(self, function: Callable[..., Any]) -> Callable[..., Any]:
         """The mark alone has no effect on a helper, or under another test runner."""
@@ -159,6 +193,15 @@ class MockKms:
                 if scope.holders == 1:
                     print(scope.report(), file=sys.stderr)
                 raise
+
+
+@contextlib.contextmanager
+def _as_assertion() -> Iterator[None]:
+    """pytest's failure is not an `Exception`, so unittest does not catch it everywhere."""
+    try:
+        yield
+    except pytest.fail.Exception as failure:
+        raise AssertionError(failure.msg) from None
 
 
 mock_kms = MockKms()

@@ -96,19 +96,32 @@ def pytest_runtest_setup(item: pytest.Item) -> Iterator[None]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest) -> Iterator[None]:
-    """A fixture that outlasts the test ends during another one, but must clean up in the same cluster."""
+    """A fixture that outlasts the test ends during another one, but must not reach AWS then either."""
+    scope = Scope.current
+    # `meridian test` leads the whole process to its cluster.
+    if fixturedef.scope == "function" or not scope or request.config.getoption(SELECTION):
+        return (yield)
     teardown = contextlib.ExitStack()
     fixturedef.addfinalizer(teardown.close)
-    result = yield
-    shared = request.config.stash.get(SHARED_CLUSTER, None)
-    if fixturedef.scope != "function" and shared and Scope.current and Scope.current.redirection.destination is shared:
+    earlier_faults = [(cluster, fault) for cluster in scope.clusters for fault in cluster.unchecked_faults]
+    with scope.lead_children():
+        result = yield
+    destination = scope.redirection.destination
+    if isinstance(destination, Cluster):
+        # Any test that uses the fixture may be the one that matches its faults.
+        faults = [fault for fault in destination.unchecked_faults if (destination, fault) not in earlier_faults]
+        destination.unchecked_faults[:] = [fault for fault in destination.unchecked_faults if fault not in faults]
+        teardown.callback(_check_faults, destination, faults)
 
-        def lead_back() -> None:
-            scope = teardown.enter_context(Scope.hold())
+    def lead_back() -> None:
+        scope = teardown.enter_context(Scope.hold())
+        # The other clusters end with their test, or with their block.
+        if destination and destination is request.config.stash.get(SHARED_CLUSTER, None):
             teardown.callback(scope.lead_to, scope.redirection.destination)
-            scope.lead_to(shared)
+            scope.lead_to(destination)
+        teardown.enter_context(scope.lead_children())
 
-        fixturedef.addfinalizer(lead_back)
+    fixturedef.addfinalizer(lead_back)
     return result
 
 
@@ -139,6 +152,11 @@ def pytest_runtest_teardown(item: pytest.Item) -> Iterator[None]:
         if Scope.current:
             Scope.current.check()
     return result
+
+
+def _check_faults(cluster: Cluster, fault_ids: list[int]) -> None:
+    if problems := cluster.chaos.unmatched(fault_ids):
+        pytest.fail("\n".join(problems), pytrace=False)
 
 
 def _our_fixtures(item: pytest.Item) -> set[str]:

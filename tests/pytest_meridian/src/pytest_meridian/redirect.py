@@ -33,6 +33,7 @@ cluster_endpoints: set[str] = set()
 class Destination(Protocol):
     endpoint: str
     credentials: dict[str, str]
+    variables: dict[str, str]
     has_emulator: bool
 
 

@@ -3,8 +3,9 @@
 import contextlib
 import enum
 import os
+import subprocess
 from collections.abc import Iterator
-from typing import ClassVar, NoReturn
+from typing import Any, ClassVar, NoReturn
 
 import boto3
 import botocore.loaders
@@ -89,29 +90,56 @@ class Scope:
             self._refuse("the command")
         return self.clusters[0]
 
-    def set_environment(self, monkeypatch: pytest.MonkeyPatch, variables: dict[str, str] | None = None) -> None:
+    def set_environment(self, monkeypatch: pytest.MonkeyPatch) -> None:
         """Leads new clients and child processes to the cluster, or to nothing while there is not exactly one."""
-        destination = self.redirection.destination
-        if variables is None:
-            variables = self.clusters[0].variables if len(self.clusters) == 1 else NO_CLUSTER
-        keys = destination.credentials if destination else CREDENTIALS
-        variables = variables | {name.upper(): value for name, value in keys.items()}
-        removed = [*REMOVED_VARIABLES, *self.environment]
-        if destination and destination.has_emulator:
-            # A service's own variable wins over the emulator's AWS_ENDPOINT_URL.
-            removed += [name for name in os.environ if name.startswith("AWS_ENDPOINT_URL_")]
-        for name in removed:
-            monkeypatch.delenv(name, raising=False)
-        for name, value in (dict.fromkeys(DISABLED_SETTINGS, "false") | variables).items():
-            monkeypatch.setenv(name, value)
+        variables = self._variables()
+        for name, value in self._changes(variables).items():
+            if value is None:
+                monkeypatch.delenv(name, raising=False)
+            else:
+                monkeypatch.setenv(name, value)
         self.environment.clear()
         self.environment.update(variables)
-        direct = os.environ.get("no_proxy") or os.environ.get("NO_PROXY") or ""
-        if not {"*", "127.0.0.1"} & set(direct.split(",")):
-            for name in ("no_proxy", "NO_PROXY"):
-                monkeypatch.setenv(name, f"{direct},127.0.0.1".lstrip(","))
         # boto3's default session keeps the credentials and the Region that it has seen first.
         monkeypatch.setattr(boto3, "DEFAULT_SESSION", None)
+
+    @contextlib.contextmanager
+    def lead_children(self) -> Iterator[None]:
+        """Like `set_environment`, for code that outlasts the test. It leaves `os.environ` alone, because such code
+        keeps its own changes to it, or restores it, after the test has ended."""
+        inherited, changes = dict(os.environ), self._changes(self._variables())
+        create: Any = subprocess.Popen.__init__
+
+        def create_led(*args: Any, env: Any = None, **kwargs: Any) -> None:
+            env = dict(os.environ if env is None else env)
+            env |= {name: value for name, value in changes.items() if env.get(name) in (None, inherited.get(name))}
+            create(*args, env={name: value for name, value in env.items() if value is not None}, **kwargs)
+
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            monkeypatch.setattr(subprocess.Popen, "__init__", create_led)
+            # For `os.system` and `multiprocessing`.
+            _export(changes)
+            try:
+                yield
+            finally:
+                _export({name: os.environ.get(name) for name in changes})
+
+    def _variables(self) -> dict[str, str]:
+        destination = self.redirection.destination
+        keys = destination.credentials if destination else CREDENTIALS
+        variables = destination.variables if destination else NO_CLUSTER
+        return variables | {name.upper(): value for name, value in keys.items()}
+
+    def _changes(self, variables: dict[str, str]) -> dict[str, str | None]:
+        """Returns the environment variables to set, and with `None` those to remove."""
+        changes: dict[str, str | None] = dict.fromkeys([*REMOVED_VARIABLES, *self.environment])
+        if self.redirection.destination and self.redirection.destination.has_emulator:
+            # A service's own variable wins over the emulator's AWS_ENDPOINT_URL.
+            changes |= {name: None for name in os.environ if name.startswith("AWS_ENDPOINT_URL_")}
+        direct = os.environ.get("no_proxy") or os.environ.get("NO_PROXY") or ""
+        if not {"*", "127.0.0.1"} & set(direct.split(",")):
+            changes |= dict.fromkeys(("no_proxy", "NO_PROXY"), f"{direct},127.0.0.1".lstrip(","))
+        return changes | dict.fromkeys(DISABLED_SETTINGS, "false") | variables
 
     def check(self) -> None:
         """Fails a test that has passed without testing what it says."""
@@ -154,3 +182,11 @@ class Scope:
         # Also kept, because the program may catch the exception, or meet it in a thread.
         self._refusals.append(f"{what} was not sent, because the test {why}.")
         pytest.fail(self._refusals[-1])
+
+
+def _export(variables: dict[str, str | None]) -> None:
+    for name, value in variables.items():
+        if value is None:
+            os.unsetenv(name)
+        else:
+            os.putenv(name, value)

@@ -60,12 +60,13 @@ class UnderFaults:
             self.account = account or (self.account if scope.kind else mock_kms.account)
             scope.claim(ClusterKind.FRESH)
             self.lead(scope, CREDENTIALS | {"aws_access_key_id": self.account})
-            scope.set_environment(monkeypatch, self.environment)
+            scope.set_environment(monkeypatch)
         return SharedKms(account=self.account, client=self.client)
 
     def lead(self, scope: Scope, credentials: dict[str, str]) -> None:
         has_emulator = self.environment.get("AWS_ENDPOINT_URL") == self.endpoint
-        scope.lead_to(SharedKms(endpoint=self.endpoint, credentials=credentials, has_emulator=has_emulator))
+        where = {"endpoint": self.endpoint, "variables": self.environment}
+        scope.lead_to(SharedKms(**where, credentials=credentials, has_emulator=has_emulator))
 
     def count_requests(self) -> int:
         with contextlib.closing(http.client.HTTPConnection(self.endpoint.removeprefix("http://"))) as connection:
