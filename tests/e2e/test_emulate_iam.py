@@ -48,10 +48,7 @@ class Account:
         """Compares the user's inline policies in the emulator's own IAM."""
         if "MERIDIAN_EMULATOR" not in self.variables:
             return
-        iam = Caller(self.emulation.control("GET", "status")["services"]["emulator"], ACCOUNT)("iam")
-        iam.meta.events.register(
-            "before-sign", lambda request, **_: request.headers.add_header("x-moto-account-id", ACCOUNT)
-        )
+        iam = self.emulation.past_the_front("iam")
         names = iam.list_user_policies(**user)["PolicyNames"]
         assert [effect(iam.get_user_policy(**user, PolicyName=it)["PolicyDocument"]) for it in names] == effects
 
@@ -63,6 +60,12 @@ class Account:
 
     def emulators_reset(self):
         assert urllib3.request("POST", f"http://127.0.0.1:4566/{self.reset_path}/reset").status == 200
+
+    def empty_emulator(self):
+        """On its own port, which to Meridian is the same as a restart behind a URL."""
+        if "MERIDIAN_EMULATOR" in self.variables:
+            url = self.emulation.control("GET", "status")["services"]["emulator"]
+            assert urllib3.request("POST", f"{url}/{self.reset_path}/reset").status == 200
 
     def create_access_key(self, **user):
         key = self.iam.create_access_key(**user)["AccessKey"]
@@ -148,14 +151,16 @@ def test_what_iam_lists_is_what_kms_enforces(account):
     account.iam.put_user_policy(UserName=USERS[0], PolicyName="inline", PolicyDocument=ALLOW)
     account.snapshot()
     listed = saved = account.listed()
-    events = [account.reset, account.snapshot, account.emulators_reset, account.restart, account.reset]
+    events = [account.empty_emulator, account.reset, account.snapshot, account.emulators_reset]
+    events += [account.restart, account.reset]
     for event in events + draw.choices(events, k=settings.rounds("emulate_iam_events", 0, 40)):
         for step in [*[None] * 8, event]:
             expected = listed
             if step:
                 print(step.__name__)
                 step()
-                expected = saved = listed if step in (account.snapshot, account.restart) else saved
+                if step != account.empty_emulator:
+                    expected = saved = listed if step in (account.snapshot, account.restart) else saved
             else:
                 calls = changes(account, draw, listed)
                 [(_, call, parameters)] = draw.choices(calls, [it[0] for it in calls])

@@ -10,7 +10,7 @@ import urllib3
 
 from harness import daemons, programs, settings
 from harness.cluster import wait_until
-from harness.services import Caller
+from harness.services import ACCOUNT, Caller
 
 TOKEN = "0123456789abcdef"
 
@@ -55,6 +55,14 @@ class Emulation:
         response = urllib3.PoolManager().request(method, url, headers=headers, json=fields or None, retries=False)
         assert response.status == status, response.data
         return response.json()
+
+    def past_the_front(self, service: str) -> Any:
+        """Returns a client of the emulator's own port."""
+        client = Caller(self.control("GET", "status")["services"]["emulator"], ACCOUNT)(service)
+        client.meta.events.register(
+            "before-sign", lambda request, **_: request.headers.add_header("x-moto-account-id", ACCOUNT)
+        )
+        return client
 
     def kill(self, region: str, status: int = 200) -> Any:
         return self.control("POST", "faults", status, fault="kill", target=region)

@@ -278,11 +278,21 @@ impl Call {
         crate::shared::adoption::catch_up(&self.context).await;
         // A service works while the identity home is down. The next request tries again.
         if !services::ignores_iam(self.service())
-            && let Err(error) = crate::shared::adoption::copy_iam(&self.context).await
+            && let Err(error) =
+                crate::shared::adoption::copy_iam(&self.context, self.may_name_role()).await
         {
             tracing::warn!(%error, "cannot copy IAM to the emulator");
         }
         services::route(self).await
+    }
+
+    /// A stack may have its template at a URL.
+    fn may_name_role(&self) -> bool {
+        self.service() == "cloudformation"
+            || self
+                .body
+                .windows(4)
+                .any(|it| it.eq_ignore_ascii_case(b"role"))
     }
 
     async fn authenticate(&mut self, credential: Credential) -> Result<()> {

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::{
     iam_copy,
     inventory::{self, Entry, Inventory},
-    is_read,
+    is_read, keys,
     stacks::{self, Declarations},
     trust,
 };
@@ -24,6 +24,8 @@ use crate::{
 };
 
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// Has the marker, where no client lists it.
+const MARKER_ACCOUNT: &str = "000000000999";
 
 type Place = (AccountId, Region);
 
@@ -36,6 +38,9 @@ pub(crate) struct Adoption {
     started_empty: bool,
     /// The accounts whose IAM the emulator has received since it was last emptied.
     copied: BTreeSet<AccountId>,
+    /// A key in the emulator that is older than those copies. Its loss shows that the emulator has
+    /// restarted, or was emptied on its own port.
+    marker: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -105,8 +110,27 @@ pub(crate) async fn catch_up(context: &Context) {
 
 /// Runs before each request for which the emulator may consult its IAM. The cluster's accounts
 /// cannot be listed, so each is copied at its first use.
-pub(crate) async fn copy_iam(context: &Context) -> Result<()> {
-    let mut state = context.front.adoption.lock().await;
+/// `checks_marker` costs a request to the emulator.
+pub(crate) async fn copy_iam(context: &Context, checks_marker: bool) -> Result<()> {
+    let front = &context.front;
+    let account = MARKER_ACCOUNT.parse().map_err(Error::internal)?;
+    let kms = Context::new(front, "kms", &front.settings.default_region, account);
+    let marker = front.adoption.lock().await.marker.clone();
+    let mut is_lost = marker.is_none();
+    if checks_marker && !is_lost {
+        let described = kms
+            .fetch_json("DescribeKey", json!({ "KeyId": marker }))
+            .await;
+        is_lost = described.optional()?.is_none();
+    }
+    let mut state = front.adoption.lock().await;
+    if is_lost && state.marker == marker {
+        state.copied.clear();
+        // For a symmetric key, moto generates an RSA key too.
+        let input = json!({ "Description": keys::STAND_IN, "KeySpec": "ECC_NIST_P256", "KeyUsage": "SIGN_VERIFY" });
+        let created = kms.fetch_json("CreateKey", input).await.optional()?;
+        state.marker = created.as_ref().map(keys::created_id).transpose()?;
+    }
     if !state.copied.contains(&context.account) {
         let iam = context.for_service("iam");
         let copied = timeout(TIMEOUT, Box::pin(iam_copy::rebuild(&iam, None))).await;
@@ -140,6 +164,8 @@ async fn adopt(context: &Context, mut scope: Scope) -> Result<bool> {
     } = context;
     let [iam, kms, cloudformation] =
         ["iam", "kms", "cloudformation"].map(|it| context.for_service(it));
+    // The copy may still have what the cluster has since deleted or replaced.
+    let is_stale = scope == Scope::Additions && !iam_copy::is_exact_for(&iam, "ListUsers")?;
     let iam_record = format!("inventory/{account}");
     let kms_record = format!("inventory/{account}/{region}");
     // If this inventory fails, an older one must not make anything look deleted.
@@ -182,7 +208,8 @@ async fn adopt(context: &Context, mut scope: Scope) -> Result<bool> {
             .into_iter()
             .flat_map(|(_, it)| it),
     );
-    apply(&iam, &iam_record, entities, scope).await?;
+    let iam_scope = if is_stale { Scope::Nothing } else { scope };
+    apply(&iam, &iam_record, entities, iam_scope).await?;
     let mut keys = inventory::of_kms(&kms).await?;
     keys.extend(declared.kms);
     apply(&kms, &kms_record, keys, scope).await?;

@@ -51,7 +51,7 @@ pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
     whole.add_encoded(relay.head.uri.query().unwrap_or_default().as_bytes());
     let is_iam = context.service == "iam";
     // If the copy cannot be made, the cluster serves the request or gives the reason.
-    let is_copied = is_iam && in_time(adoption::copy_iam(context)).await.is_ok();
+    let is_copied = is_iam && in_time(adoption::copy_iam(context, true)).await.is_ok();
     // The emulator's EC2 needs them, and KMS does not.
     let action = whole.text("Action");
     if is_iam && action.contains("InstanceProfile") && !EMPTY_LISTS.contains(&action) {
@@ -118,7 +118,14 @@ pub(super) async fn relay(relay: &Relay<'_>) -> Result<Response<Bytes>> {
         }
         None if is_change(context, &form) => {
             if let Err(error) = in_time(repeat_in_emulator(context, &form, ours.body())).await {
-                tracing::info!(action, %error, "the emulator's copy of IAM lacks a change");
+                // The owner has made the change, and lists it from now on. Emulators often lack an
+                // action or an AWS managed policy, which is no reason for a report.
+                if !matches!(&error, Error::Emulator(it) if it.status() == 404 || is_unimplemented(it))
+                {
+                    context
+                        .front
+                        .note_unshared(&format!("iam:{action}"), &error);
+                }
                 iam_copy::note_difference(context, action).await?;
             }
         }

@@ -150,6 +150,6 @@ async fn create_stand_in(context: &Context) -> Result<String> {
     )
 }
 
-fn created_id(output: &Value) -> Result<String> {
+pub(super) fn created_id(output: &Value) -> Result<String> {
     Ok(KeyMetadata::parse(output).map_err(Error::internal)?.key_id)
 }
