@@ -15,6 +15,7 @@ use crate::{
     full,
     headers::HeadersExt,
     protocol::{FORM_TYPE, JSON_SERVICES},
+    replay::AnonymousS3,
     shared::refusal,
     store::Store,
     xml::Element,
@@ -225,7 +226,13 @@ impl Context {
     }
 
     /// Like [`Self::send`], but an anonymous request stays anonymous.
-    pub(crate) async fn send_as_caller(&self, request: Request<Body>) -> Result<Response<Body>> {
+    pub(crate) async fn send_as_caller(
+        &self,
+        mut request: Request<Body>,
+    ) -> Result<Response<Body>> {
+        if self.caller.is_none() && self.service == "s3" {
+            request.extensions_mut().insert(AnonymousS3);
+        }
         match self.caller {
             Some(_) => self.send(request).await,
             None => self.front.emulator.send(request).await,

@@ -23,10 +23,13 @@ use crate::{
     error::{Error, Result},
     full,
     headers::HeadersExt,
-    payload,
+    json::JsonExt,
+    payload, protocol,
+    services::sqs::key_history,
     settings::SEEN,
     shared::adoption,
 };
+pub(crate) use payloads::AnonymousS3;
 use payloads::Payloads;
 
 const MAX_RECORDED_BYTES: usize = 512 << 20;
@@ -56,6 +59,10 @@ pub(crate) struct Replay {
     is_endless: bool,
     to_emulator: Ids,
     from_emulator: Ids,
+    /// The values with ids that clients have put into Parameter Store. All others are a stack's.
+    parameter_values: HashSet<String>,
+    /// CloudFormation's recorded responses, which have the templates and their parameters.
+    stack_text: String,
 }
 
 impl Front {
@@ -111,6 +118,7 @@ impl Front {
 
     async fn repeat_all(self: &Arc<Self>, checkpoint: &Checkpoint) -> Result<Vec<String>> {
         self.clone().reset_emulator().await?;
+        self.emulator.replay.lock().stack_text = checkpoint.stack_text();
         let mut known = HashSet::new();
         let mut refused = Vec::new();
         for (request, first) in &checkpoint.exchanges {
@@ -138,7 +146,20 @@ impl Front {
         for (name, record) in &checkpoint.records {
             self.store.put(name, record).await?;
         }
+        key_history::forget_earlier_keys(&self.store).await?;
         Ok(refused)
+    }
+}
+
+impl Checkpoint {
+    fn stack_text(&self) -> String {
+        let of_stacks = self.exchanges.iter().filter(|(request, _)| {
+            let signature = request.headers().text("authorization");
+            signature.is_some_and(|it| it.contains("/cloudformation/"))
+        });
+        of_stacks
+            .map(|(_, response)| String::from_utf8_lossy(response.body()))
+            .collect()
     }
 }
 
@@ -158,25 +179,36 @@ impl Emulator {
         }
         let (mut head, mut body) = request.into_parts();
         let payloads = Payloads::of(&head);
-        let uri = translated(
-            head.uri.to_string().as_bytes(),
+        let uri = payloads.translated_url(&head.uri.to_string(), &self.replay.lock().to_emulator);
+        head.uri = uri.try_into().map_err(Error::internal)?;
+        translate_headers(
+            &mut head.headers,
+            &payloads,
             &self.replay.lock().to_emulator,
         );
-        head.uri = uri.try_into().map_err(Error::internal)?;
-        translate_headers(&mut head.headers, &self.replay.lock().to_emulator);
         if !payloads.fills_request {
             let bytes = payload::read(body).await?;
-            body = full(payloads.translated(&bytes, &self.replay.lock().to_emulator));
+            let mut replay = self.replay.lock();
+            if protocol::target(&head) == "AmazonSSM.PutParameter" {
+                replay.note_parameter(&serde_json::from_slice(&bytes).unwrap_or_default());
+            }
+            body = full(payloads.translated(&bytes, &replay.to_emulator, &replay.parameter_values));
         }
         let (mut head, mut body) = self
             .transmit(Request::from_parts(head, body))
             .await?
             .into_parts();
-        translate_headers(&mut head.headers, &self.replay.lock().from_emulator);
+        translate_headers(
+            &mut head.headers,
+            &payloads,
+            &self.replay.lock().from_emulator,
+        );
         if !payloads.fills_response(&head.headers) {
             head.headers.remove("x-amz-crc32");
             let bytes = payload::read(body).await?;
-            body = full(payloads.translated(&bytes, &self.replay.lock().from_emulator));
+            let replay = self.replay.lock();
+            body =
+                full(payloads.translated(&bytes, &replay.from_emulator, &replay.parameter_values));
         }
         Ok(Response::from_parts(head, body))
     }
@@ -274,6 +306,18 @@ impl Replay {
         }
     }
 
+    /// Exempts a client's value from translation, unless a stack of the checkpoint needs the new id
+    /// in it. The client then gets its value back through the reverse translation.
+    fn note_parameter(&mut self, input: &Value) {
+        let value = input.text("Value");
+        let has_id_of = |ids: &Ids| words(value.as_bytes()).any(|it| ids.contains_key(it));
+        if has_id_of(&self.from_emulator)
+            || has_id_of(&self.to_emulator) && !self.stack_text.contains(input.text("Name"))
+        {
+            self.parameter_values.insert(value.to_owned());
+        }
+    }
+
     /// Pairs the words in which two responses of one shape differ, unless a client has chosen them.
     fn learn(&mut self, first: &[u8], again: &[u8], known: &mut HashSet<Vec<u8>>) {
         let is_id = |word: &[u8]| {
@@ -340,11 +384,14 @@ fn translated(text: &[u8], ids: &Ids) -> Vec<u8> {
         .collect()
 }
 
-fn translate_headers(headers: &mut HeaderMap, ids: &Ids) {
+fn translate_headers(headers: &mut HeaderMap, payloads: &Payloads, ids: &Ids) {
     for (name, value) in headers {
-        if !name.as_str().starts_with("x-amz-meta-")
-            && let Ok(other) = translated(value.as_bytes(), ids).try_into()
-        {
+        let other = match (name.as_str(), str::from_utf8(value.as_bytes())) {
+            (name, _) if name.starts_with("x-amz-meta-") => continue,
+            ("x-amz-copy-source", Ok(url)) => payloads.translated_url(url, ids),
+            _ => translated(value.as_bytes(), ids),
+        };
+        if let Ok(other) = other.try_into() {
             *value = other;
         }
     }

@@ -2,20 +2,26 @@
 
 use http::{HeaderMap, request::Parts};
 use serde::de::IgnoredAny;
+use std::collections::HashSet;
 
-use super::{Ids, pieces};
+use super::{Ids, pieces, translated};
 use crate::{headers::HeadersExt, protocol};
 
-/// The members that hold payloads or their checksums, by signing name. Those of Parameter Store are
-/// not among them, because stacks write and read ids there.
-const MEMBERS: [(&str, &str); 7] = [
+/// The members that hold payloads or their checksums, by signing name.
+const MEMBERS: [(&str, &str); 9] = [
     (
         "dynamodb",
         "Attributes ExclusiveStartKey ExpressionAttributeNames ExpressionAttributeValues Item \
          Items Key Keys LastEvaluatedKey NewImage OldImage Responses S SS Statement",
     ),
     ("events", "Detail"),
+    ("lambda", "S3Key"),
     ("logs", "filterPattern message"),
+    (
+        "s3",
+        "ContinuationToken Key KeyMarker Marker NextContinuationToken NextKeyMarker NextMarker \
+         Prefix StartAfter continuation-token key-marker marker prefix start-after",
+    ),
     ("secretsmanager", "SecretString"),
     ("sns", "Message StringValue Subject"),
     (
@@ -26,10 +32,17 @@ const MEMBERS: [(&str, &str); 7] = [
     ("states", "input output"),
 ];
 
+/// Marks a request without a signature that is known to be S3's.
+#[derive(Clone)]
+pub(crate) struct AnonymousS3;
+
 /// Where the bodies of one request and its response have payloads.
 pub(super) struct Payloads {
     pub(super) fills_request: bool,
     is_invocation: bool,
+    /// Whether the path has an object's key after the bucket.
+    names_object: bool,
+    is_parameter_store: bool,
     members: Vec<&'static str>,
 }
 
@@ -55,6 +68,10 @@ impl Payloads {
         Self {
             fills_request: is_invocation || is_s3 && !is_deletion,
             is_invocation,
+            names_object: service.as_deref() == Some("s3")
+                && !head.uri.path().starts_with("/v20180820/")
+                || head.extensions.get::<AnonymousS3>().is_some(),
+            is_parameter_store: service.as_deref() == Some("ssm"),
             members: members.flat_map(|it| it.1.split(' ')).collect(),
         }
     }
@@ -64,15 +81,36 @@ impl Payloads {
         self.is_invocation || headers.contains_key("etag") || kind.contains("eventstream")
     }
 
-    /// Translates the ids outside of payloads. Keeps the length of the text.
-    pub(super) fn translated(&self, mut text: &[u8], ids: &Ids) -> Vec<u8> {
+    /// Translates the ids in a URL, except in the keys of objects.
+    pub(super) fn translated_url(&self, url: &str, ids: &Ids) -> Vec<u8> {
+        if !self.names_object {
+            return translated(url.as_bytes(), ids);
+        }
+        let (path, query) = url.split_at(url.find('?').unwrap_or(url.len()));
+        let slash = path.match_indices('/').find(|(at, _)| *at > 0);
+        let (bucket, key) = path.split_at(slash.map_or(path.len(), |(at, _)| at));
+        let query = self.translated(query.as_bytes(), ids, &HashSet::new());
+        [translated(bucket.as_bytes(), ids), key.into(), query].concat()
+    }
+
+    /// Translates the ids outside of payloads, which include `parameter_values`. Keeps the length
+    /// of the text.
+    pub(super) fn translated(
+        &self,
+        mut text: &[u8],
+        ids: &Ids,
+        parameter_values: &HashSet<String>,
+    ) -> Vec<u8> {
         let mut result = Vec::with_capacity(text.len());
         while let Some(piece) = pieces(text).next() {
             text = text.get(piece.len()..).unwrap_or_default();
             let is_member =
                 piece.len() <= 32 && self.members.iter().any(|it| it.as_bytes() == piece);
             let before = result.last().copied().unwrap_or(b'&');
-            let length = if is_member {
+            let is_clients_value = self.is_parameter_store
+                && piece == b"Value"
+                && json_string(text).is_some_and(|it| parameter_values.contains(&it));
+            let length = if is_member || is_clients_value {
                 value_length(before, text)
             } else {
                 0
@@ -82,6 +120,18 @@ impl Payloads {
         }
         result
     }
+}
+
+/// Returns the value of the member whose name ends before `rest`.
+fn json_string(rest: &[u8]) -> Option<String> {
+    let value = rest
+        .strip_prefix(b"\"")?
+        .trim_ascii_start()
+        .strip_prefix(b":")?;
+    serde_json::Deserializer::from_slice(value)
+        .into_iter()
+        .next()?
+        .ok()
 }
 
 /// Returns how much of `rest` is the value of the name between `before` and it: in JSON, XML or a
@@ -95,7 +145,7 @@ fn value_length(before: u8, rest: &[u8]) -> usize {
             rest.len() - value.len() + values.byte_offset()
         }
         (b'<', [b'>', ..]) => until(b'<'),
-        (b'&' | b'.', [b'=', ..]) => until(b'&'),
+        (b'?' | b'&' | b'.', [b'=', ..]) => until(b'&'),
         _ => 0,
     }
 }
@@ -135,7 +185,11 @@ mod tests {
             ("sqs", "MessageBody=old&B=ID"),
             ("ec2", r#"{"Body": "ID"}"#),
         ] {
-            let found = signed("/", service).translated(text.replace("ID", "old").as_bytes(), &ids);
+            let found = signed("/", service).translated(
+                text.replace("ID", "old").as_bytes(),
+                &ids,
+                &HashSet::new(),
+            );
             assert_eq!(String::from_utf8(found).unwrap(), text.replace("ID", "new"));
         }
     }

@@ -1,6 +1,7 @@
 //! SQS, in its JSON and Query protocols. Each message keeps the data key that it was sent under.
 
 pub(super) mod delivery;
+pub(crate) mod key_history;
 
 use serde_json::{Value, json};
 
@@ -18,10 +19,9 @@ use crate::{
     settings::{UNKNOWN_KEY, declared_key},
     xml::Element,
 };
+use key_history::{KEY_HISTORIES, KeyPeriod};
 
 const MESSAGES: &str = "sqs-message/";
-/// The prefix of the records of the queues that have received messages while they had no key.
-const ONCE_PLAIN: &str = "sqs-plain/";
 const DEFAULT_REUSE_S: u64 = 300;
 const MAX_VISIBILITY_MS: u64 = 12 * 60 * MINUTE_MS;
 const KEYLESS: [&str; 6] = [
@@ -60,11 +60,16 @@ pub(super) async fn handle(call: &Call) -> Reply {
                      either enable KMS SSE or SQS SSE.",
                 ));
             }
-            let response = call.exchange().await?;
+            let response = match call.operation() {
+                "SetQueueAttributes" => {
+                    key_history::around(context, &url, &arn, call.exchange()).await?
+                }
+                _ => call.exchange().await?,
+            };
             if call.operation == "DeleteQueue" {
                 context
                     .store()
-                    .remove(&format!("{ONCE_PLAIN}{arn}"))
+                    .remove(&format!("{KEY_HISTORIES}{arn}"))
                     .await?;
             }
             // Enabling SSE-SQS replaces the KMS key, but emulators keep both attributes.
@@ -95,7 +100,7 @@ async fn send(call: &Call, url: &str, arn: &str) -> Reply {
         key: Some(key),
         reuse_ms,
         ..
-    }) = load_to_send(context, url, arn).await?
+    }) = load(context, url, arn).await?
     else {
         return call.forward().await;
     };
@@ -122,14 +127,23 @@ async fn receive(call: &Call, url: &str, arn: &str) -> Reply {
     };
     let declared = declared_key(context, arn.rsplit(':').next().unwrap_or_default())?;
     let has_unknown_key = declared.is_some_and(|it| it == UNKNOWN_KEY);
-    let was_plain = context.store().get(&format!("{ONCE_PLAIN}{arn}"))? == Some(true);
-    let response = delivery::receive(call, url, arn, &queue).await?;
+    let periods = key_history::periods(context, arn, &queue)?;
+    let has_had_key = periods.iter().any(|it| it.key.is_some());
+    let mut response = delivery::receive(call, url, arn, &queue, has_had_key).await?;
+    let mut times = Vec::new().into_iter();
+    if has_had_key {
+        times = key_history::take_times(call, response.body_mut())?.into_iter();
+        response.headers_mut().remove("content-length");
+        response.headers_mut().remove("x-amz-crc32");
+    }
     let handles = results(call, response.body(), "ReceiptHandle")?;
     for (id, handle) in results(call, response.body(), "MessageId")?
         .iter()
         .zip(&handles)
     {
         let name = format!("{MESSAGES}{id}");
+        let sent_ms = times.next().flatten();
+        let period = periods.iter().rfind(|it| Some(it.since_ms) <= sent_ms);
         let checked = match context.store().get::<DataKey>(&name)? {
             Some(data_key) => {
                 context
@@ -137,12 +151,12 @@ async fn receive(call: &Call, url: &str, arn: &str) -> Reply {
                     .decrypt_cached(&data_key, queue.reuse_ms)
                     .await
             }
-            // The emulator has written the message itself, unless it is older than the key.
-            None if let Some(key) = queue.key.as_ref().filter(|_| !was_plain) => {
+            // The emulator has written the message itself.
+            None if let Some(KeyPeriod { key: Some(key), .. }) = period => {
                 let data_key = DataKey::unknown(key, json!({ "aws:sqs:arn": arn }));
                 context.kms().check_decrypt(&data_key).await
             }
-            None if queue.key.is_some() || has_unknown_key => call.unchecked_read(),
+            None if period.is_none() && has_had_key || has_unknown_key => call.unchecked_read(),
             None => continue,
         };
         if let Err(error) = checked {
@@ -196,11 +210,9 @@ pub(crate) async fn set_key(context: &Context, url: &str, key: &str) -> Result<(
     if let Some(policy) = output.member("Attributes").non_empty("Policy") {
         attributes.set("Policy", policy);
     }
-    context
-        .fetch_json(
-            "SetQueueAttributes",
-            json!({ "QueueUrl": url, "Attributes": attributes }),
-        )
+    let input = json!({ "QueueUrl": url, "Attributes": attributes });
+    let change = context.fetch_json("SetQueueAttributes", input);
+    key_history::around(context, url, &queue_arn(context, url), change)
         .await
         .map(drop)
 }
@@ -218,18 +230,6 @@ fn attribute(call: &Call, name: &str) -> Result<String> {
     Ok(entry
         .map_or("", |it| call.form.text(&format!("{it}Value")))
         .to_owned())
-}
-
-/// Like [`load`]. A key that the queue gets later does not apply to the message.
-async fn load_to_send(context: &Context, url: &str, arn: &str) -> Result<Option<Queue>> {
-    let queue = load(context, url, arn).await?;
-    if queue.as_ref().is_some_and(|it| it.key.is_none()) {
-        context
-            .store()
-            .put(&format!("{ONCE_PLAIN}{arn}"), &true)
-            .await?;
-    }
-    Ok(queue)
 }
 
 /// Returns `None` if the queue does not exist.

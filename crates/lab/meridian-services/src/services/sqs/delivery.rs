@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 
-use super::{MESSAGES, Queue, load_to_send, results};
+use super::{MESSAGES, Queue, key_history, load, results};
 use crate::{
     Call,
     call::Reply,
@@ -94,10 +94,14 @@ pub(super) async fn receive(
     url: &str,
     arn: &str,
     queue: &Queue,
+    needs_times: bool,
 ) -> Result<Response<Bytes>> {
     let context = &call.context;
     loop {
-        let mut response = call.exchange().await?;
+        let mut response = match needs_times {
+            true => key_history::receive_with_times(call, url).await?,
+            false => call.exchange().await?,
+        };
         // A long poll can return a message before its sender has stored the data key.
         drop(context.front.sending_messages.write().await);
         let [ids, handles, bodies] =
@@ -188,10 +192,7 @@ async fn attempt(context: &Context, source: &str, arn: &str) -> Result<Option<De
         "http://localhost/{owner}/{}",
         arn.rsplit(':').next().unwrap_or_default()
     );
-    let Some(key) = load_to_send(&context, &url, arn)
-        .await?
-        .and_then(|queue| queue.key)
-    else {
+    let Some(key) = load(&context, &url, arn).await?.and_then(|queue| queue.key) else {
         return Ok(None);
     };
     let kms = context.kms_as_sender(source);
