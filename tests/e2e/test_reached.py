@@ -189,16 +189,19 @@ def test_a_seed_file_gives_ids_materials_and_replicas(reached):
     assert there.list_resource_tags(KeyId=replica["KeyId"])["Tags"] == [{"TagKey": "team", "TagValue": "ledger"}]
 
 
-def test_a_changed_seed_file_is_reported(binary, tmp_path):
+def test_an_edit_of_a_seed_file_is_obeyed_or_refused(binary, tmp_path):
     cluster, seed = Cluster(tmp_path / "data", regions=(HOME,), nodes=1), tmp_path / "seed.toml"
     seed.write_text(f'[[key]]\nid = "{SEEDED}"\naliases = ["alias/a"]\ndescription = "same"\n')
     try:
         cluster.up("--seed", seed)
         cluster.down()
-        seed.write_text(f'{seed.read_text()}material = "{MATERIAL}"\n[[key]]\naliases = ["alias/b", "alias/a"]\n')
-        said = cluster.local("up", "--detach", "--seed", seed).stderr
-        material, alias = (line for line in said.splitlines() if "seed file" in line)
-        assert "`material` has changed" in material and f"`alias/a` in {HOME} names another key" in alias
+        first = seed.read_text()
+        seed.write_text(f'{first}material = "{MATERIAL}"\n')
+        refused = cluster.local("up", "--detach", "--seed", seed, check=False)
+        assert refused.returncode and "`material` has changed" in refused.stderr
+        seed.write_text(first.replace("same", "edited") + '[[key]]\naliases = ["alias/b", "alias/a"]\n')
+        assert f"`alias/a` in {HOME} names another key" in cluster.local("up", "--detach", "--seed", seed).stderr
+        assert kms(cluster).describe_key(KeyId=SEEDED)["KeyMetadata"]["Description"] == "edited"
     finally:
         cluster.end()
 

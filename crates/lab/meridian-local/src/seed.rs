@@ -37,6 +37,16 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a replica may take to be enabled.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(100);
+/// The fields that only a new key gets.
+const FIXED_FIELDS: [&str; 7] = [
+    "material",
+    "spec",
+    "usage",
+    "policy",
+    "tags",
+    "Origin",
+    "NextKeyRotation",
+];
 const REMEDY: &str = "to start over from the seed file, run `meridian local down --wipe`";
 
 /// What the file says.
@@ -157,8 +167,8 @@ impl Seed {
         self
     }
 
-    /// Makes what is not there yet: a key by its id, or by its first alias. It changes nothing
-    /// that exists, and warns where the file asks for that.
+    /// Makes what is not there yet: a key by its id, or by its first alias. An existing key
+    /// gets what has been edited in the file since, or the result is an error.
     pub async fn apply(&self, dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
         self.apply_as(ACCESS_KEY_ID, dir, cluster).await
     }
@@ -241,11 +251,16 @@ impl SeedKey {
                 .await
                 .map_err(failed)?;
         }
-        self.compare_with_record(dir, &region, id, is_new)?;
         if state.ends_with("Deletion") {
             kms_os::say_err!("meridian: key {id} of the seed file is pending deletion; {REMEDY}");
             return Ok(());
         }
+        let record = record_path(dir, &region, id);
+        if !is_new {
+            self.apply_edits(&kms, &record, id).await?;
+        }
+        private_dir(&dir.aws())?;
+        replace_private(&record, json!(self.digests()).to_string().as_bytes())?;
         for replica in &self.replicas {
             let request = self.replica_request(id, replica);
             allow_existing(kms.call("ReplicateKey", request).await).map_err(failed)?;
@@ -303,43 +318,57 @@ impl SeedKey {
 
     /// Compares with the entry that created the key, and not with the key: its material cannot be
     /// read, and users may have changed the rest on purpose.
-    fn compare_with_record(
-        &self,
-        dir: &DataDir,
-        region: &Region,
-        id: &str,
-        is_new: bool,
-    ) -> Result<(), Error> {
-        let path = record_path(dir, region, id);
-        let digests = self.digests();
-        match kms_os::file::read(&path) {
-            _ if is_new => {}
-            Ok(bytes) => {
-                let recorded: BTreeMap<String, String> =
-                    serde_json::from_slice(&bytes).map_err(damaged(&path))?;
-                for (field, digest) in &digests {
-                    if recorded.get(*field) != Some(digest) {
-                        kms_os::say_err!(
-                            "meridian: the seed file's `{field}` has changed for key {id}, which \
-                             exists and is left as it is; {REMEDY}"
-                        );
-                    }
-                }
+    async fn apply_edits(&self, kms: &KmsClient, record: &Path, id: &str) -> Result<(), Error> {
+        let recorded: BTreeMap<String, String> = match kms_os::file::read(record) {
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(damaged(record))?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                kms_os::say_err!(
+                    "meridian: key {id} exists already, and may differ from the seed file; {REMEDY}"
+                );
                 return Ok(());
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => kms_os::say_err!(
-                "meridian: key {id} exists already, and may differ from the seed file; {REMEDY}"
-            ),
-            Err(error) => return Err(io_error("read", &path)(error)),
+            Err(error) => return Err(io_error("read", record)(error)),
+        };
+        let digests = self.digests();
+        let is_edited = |field: &&str| recorded.get(*field) != digests.get(field);
+        let refused = |field| SeedError::Edited {
+            id: id.to_owned(),
+            field,
+        };
+        // A replica has a description of its own.
+        let shared = (!self.replicas.is_empty()).then_some("description");
+        if let Some(field) = FIXED_FIELDS.into_iter().chain(shared).find(is_edited) {
+            return Err(refused(field).into());
         }
-        private_dir(&dir.aws())?;
-        Ok(replace_private(
-            &path,
-            json!(digests).to_string().as_bytes(),
-        )?)
+        let switch = if self.is_disabled {
+            "DisableKey"
+        } else {
+            "EnableKey"
+        };
+        let description = self.description.as_deref().unwrap_or_default();
+        for (field, operation, input) in [
+            ("Enabled", switch, json!({ "KeyId": id })),
+            (
+                "description",
+                "UpdateKeyDescription",
+                json!({ "KeyId": id, "Description": description }),
+            ),
+        ] {
+            if is_edited(&field) {
+                kms.call(operation, input)
+                    .await
+                    .map_err(|error| match error.status {
+                        400 => refused(field),
+                        _ => SeedError::Call {
+                            name: id.to_owned(),
+                            error,
+                        },
+                    })?;
+            }
+        }
+        Ok(())
     }
 
-    /// Hashes the fields that only a new key gets.
     fn digests(&self) -> BTreeMap<&'static str, String> {
         let fields = [
             ("material", json!(self.material)),

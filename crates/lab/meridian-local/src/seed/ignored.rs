@@ -20,6 +20,16 @@ const KEY_FIELDS: [&str; 13] = [
     "privatekeypem",
     "nextkeyrotation",
 ];
+/// local-kms has these fields too, and like KMS computes their values itself.
+const COMPUTED_FIELDS: [&str; 7] = [
+    "aliasarn",
+    "arn",
+    "awsaccountid",
+    "creationdate",
+    "encryptionalgorithms",
+    "keymanager",
+    "signingalgorithms",
+];
 /// Anything longer may be key material.
 const MAX_NAME_BYTES: usize = 40;
 
@@ -38,7 +48,8 @@ pub(super) fn field<'a>(
         .chain(key_parts.flatten().map(|it| (it, &KEY_FIELDS[..])));
     let mut unknown = places.flat_map(|(value, known)| {
         let names = value.as_object().into_iter().flat_map(|it| it.keys());
-        names.filter(|name| !known.contains(&name.as_str()) && !name.starts_with("x-"))
+        let is_known = |name: &str| known.contains(&name) || COMPUTED_FIELDS.contains(&name);
+        names.filter(move |name| !is_known(name) && !name.starts_with("x-"))
     });
     // The parser has turned the names into lower case.
     let lower = source.to_ascii_lowercase();

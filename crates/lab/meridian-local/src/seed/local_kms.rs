@@ -270,7 +270,7 @@ Keys:
         }];
         for keys in [
             NESTED,
-            "Keys: [{Metadata: {KeyId: '@id', Enabled: true}, BackingKeys: [@old, @hex]}]",
+            "Keys: [{Metadata: {KeyId: '@id', Enabled: true, KeyManager: CUSTOMER}, BackingKeys: [@old, @hex]}]",
             "Version: 1\nKeys: [{KeyId: @id, Material: {BackingKeys: [@hex]}}]",
             "x-base: &x {KeyId: no, BackingKeys: [@hex]}\nKeys: [{<<: *x, KeyId: @id}]",
         ] {
