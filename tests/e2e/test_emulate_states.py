@@ -21,6 +21,7 @@ from harness import network, services, settings
 from harness.cluster import wait_until
 from harness.emulation import TOKEN, Emulation, caller, key_ids, round_trip
 from harness.emulator_projects import KEY_ID, SEED
+from harness.encrypted_resources import Queue
 from harness.services import FAR, HOME
 
 pytestmark = pytest.mark.slow
@@ -211,6 +212,51 @@ def test_after_a_reset_an_id_works_in_an_unsigned_login_and_stays_in_a_message(e
         assert caller()("cognito-idp").initiate_auth(ClientId=app, **login)["AuthenticationResult"]["AccessToken"]
 
 
+PAYLOADS_HOOK = """
+import boto3, json
+s3, ssm, sqs = map(boto3.client, ["s3", "ssm", "sqs"])
+vpc = boto3.client("ec2").create_vpc(CidrBlock="10.0.0.0/16")["Vpc"]["VpcId"]
+s3.create_bucket(Bucket="hook")
+s3.put_object(Bucket="hook", Key=f"by/{vpc}", Body=b"kept", ACL="public-read")
+for name in ("/only/clients", "/for/stack"):
+    ssm.put_parameter(Name=name, Type="String", Value=vpc + " " * (name == "/only/clients"))
+subnet = {"Type": "AWS::EC2::Subnet", "Properties": {"VpcId": {"Ref": "Vpc"}, "CidrBlock": "10.0.0.0/24"}}
+written = {"Type": "AWS::SSM::Parameter", "Properties": {"Name": "by-stack", "Type": "String", "Value": {"Ref": "Net"}}}
+inputs = {"Vpc": {"Type": "AWS::SSM::Parameter::Value<String>", "Default": "/for/stack"}}
+template = {"Parameters": inputs, "Resources": {"Net": subnet, "Written": written}}
+boto3.client("cloudformation").create_stack(StackName="hook", TemplateBody=json.dumps(template))
+queue = {"QueueUrl": sqs.create_queue(QueueName="hook")["QueueUrl"]}
+sqs.send_message(**queue, MessageBody="plain")
+sqs.set_queue_attributes(**queue, Attributes={"KmsMasterKeyId": "alias/absent"})
+"""
+
+
+@pytest.mark.parametrize("emulator", ["moto"], indirect=True)
+def test_after_a_reset_only_a_stacks_ids_are_translated(emulator, emulation):
+    emulation.write("init/ready.d/1.py", PAYLOADS_HOOK)
+    with emulation.ready(**VARIABLES, MERIDIAN_EMULATOR=emulator[1]):
+        s3, ssm, direct = caller()("s3"), caller()("ssm"), emulation.past_the_front
+
+        def value(name, client=ssm):
+            return client.get_parameter(Name=name)["Parameter"]["Value"]
+
+        vpc, subnet = value("/for/stack"), value("by-stack")
+        assert emulation.control("POST", "reset") == {"reset": True}
+        assert (value("/for/stack"), value("by-stack")) == (vpc, subnet)
+        assert value("/only/clients", direct("ssm")) == f"{vpc} "
+        drawn = value("by-stack", direct("ssm"))
+        ssm.put_parameter(Name="drawn", Type="String", Value=f"is {drawn}")
+        assert drawn != subnet and value("drawn") == f"is {drawn}"
+        s3.copy_object(Bucket="hook", Key=drawn, CopySource=f"hook/by/{vpc}")
+        assert urllib3.request("GET", f"http://127.0.0.1:4566/hook/by/{vpc}").data == b"kept"
+        for prefix, more in (("", [drawn]), (f"by/{vpc[:-1]}", []), (f"by/{vpc}", [])):
+            listed = s3.list_objects_v2(Bucket="hook", Prefix=prefix)["Contents"]
+            assert [it["Key"] for it in listed] == [f"by/{vpc}", *more]
+        s3.delete_objects(Bucket="hook", Delete={"Objects": [{"Key": f"by/{vpc}"}, {"Key": drawn}]})
+        assert s3.list_objects_v2(Bucket="hook")["KeyCount"] == 0
+        assert Queue(caller(), "hook").read() == ["plain"]
+
+
 def test_what_has_become_of_a_seeds_keys_never_ends_a_later_start(emulation, binary):
     seed, other = emulation.write("seed.yaml", SEED), SEED.replace(KEY_ID, "other")
     variables = VARIABLES | {"MERIDIAN_PERSIST": "volume", "KMS_SEED_PATH": seed}
@@ -227,6 +273,22 @@ def test_what_has_become_of_a_seeds_keys_never_ends_a_later_start(emulation, bin
     emulation.write("volume/meridian/supervisor.lock", "")
     with emulation.ready(**variables):
         assert round_trip(caller(8080)("kms"), "alias/orders") != key
+
+
+def test_an_edit_of_enabled_applies_once_to_a_key_that_is_kept(emulation):
+    kms, disabled = caller(8080)("kms"), SEED.replace("Metadata:", "Metadata:\n          Enabled: false")
+    # A client's change stays until the seed is edited.
+    for text, is_enabled, change in (
+        (SEED, True, kms.enable_key),
+        (disabled, False, kms.enable_key),
+        (disabled, True, kms.disable_key),
+        (SEED, True, kms.enable_key),
+    ):
+        with emulation.ready(KMS_DATA_PATH="volume", KMS_SEED_PATH=emulation.write("seed.yaml", text)):
+            assert kms.describe_key(KeyId=KEY_ID)["KeyMetadata"]["Enabled"] == is_enabled
+            change(KeyId=KEY_ID)
+    with emulation.starting(KMS_SEED_PATH="absent.yaml") as process:
+        assert process.wait(60) != 0 and "absent.yaml" in emulation.log()
 
 
 def test_a_reset_fails_if_the_state_at_the_end_of_the_hooks_was_not_saved(emulation, binary):

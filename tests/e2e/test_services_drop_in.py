@@ -53,8 +53,8 @@ def emulator(request, binary):
 
 
 @contextlib.contextmanager
-def started(emulator, home, *flags):
-    command = emulator_command(emulator, home, MOTO_IAM_LOAD_MANAGED_POLICIES="true")
+def started(emulator, home, *flags, **variables):
+    command = emulator_command(emulator, home, MOTO_IAM_LOAD_MANAGED_POLICIES="true", **variables)
     cluster = Cluster(home / "data", regions=[HOME], nodes=1)
     with contextlib.contextmanager(serve)(cluster, "--emulator", command, *flags):
         yield DropIn(cluster, emulator)
@@ -330,6 +330,26 @@ def test_what_the_emulator_has_written_itself_obeys_its_key_and_its_reader(cloud
     assert cloud.unchecked() == before
 
 
+def test_a_message_that_the_emulator_has_written_obeys_the_key_of_its_time(cloud):
+    queue, first, second, before = Queue(cloud.caller, unique()), cloud.key(), cloud.key(), cloud.unchecked()
+    queue.create("")
+    queue.write("plain")
+    Queue(cloud.direct, queue.name).write("also plain")
+    queue.change_key(first)
+    cloud.kms.disable_key(KeyId=first)
+    assert queue.read() == ["also plain", "plain"]
+    Queue(cloud.direct, queue.name).write("secret")
+    for key in (first, second, ""):
+        queue.change_key(key)
+        with fails("KMS.DisabledException"):
+            queue.read()
+    cloud.kms.enable_key(KeyId=first)
+    for names in ([], ["SenderId"], ["SentTimestamp"]):
+        request = {"QueueUrl": queue.url(), "VisibilityTimeout": 0, "MessageSystemAttributeNames": names}
+        assert list(queue.client.receive_message(**request)["Messages"][0].get("Attributes", [])) == names
+    assert cloud.unchecked() == before
+
+
 # MiniStack demands a key.
 @pytest.mark.parametrize("emulator", [pytest.param("moto", marks=pytest.mark.slow)], indirect=True)
 def test_an_object_that_the_emulator_has_written_under_the_aws_managed_key_is_read(cloud):
@@ -434,6 +454,38 @@ def test_an_emulator_that_loses_its_state_takes_no_key_with_it(cloud):
     urllib3.request("POST", cloud.direct.endpoint + RESET_PATHS[cloud.emulator], timeout=120)
     deploy(cloud.caller, unique(), stack)
     assert cloud.kms.describe_key(KeyId=key)["KeyMetadata"]["Enabled"]
+
+
+def test_an_emulator_that_loses_its_state_gets_iam_again(cloud):
+    role = {"RoleName": cloud.role(cloud.root)["RoleName"]}
+    for use in (cloud.iam.list_roles, cloud.caller("cloudformation").list_stacks):
+        urllib3.request("POST", cloud.direct.endpoint + RESET_PATHS[cloud.emulator], timeout=120)
+        use()
+        assert cloud.direct("iam").get_role(**role)
+
+
+def test_a_deletion_that_only_the_emulator_refuses_is_reported_and_stays_in_force(binary, tmp_path):
+    with started("ministack", tmp_path, PERSIST_STATE="1", STATE_DIR=str(tmp_path / "state")) as cloud:
+        role, user = cloud.role(cloud.root), {"UserName": "ann"}
+        all_iam = policy({"Effect": "Allow", "Action": "iam:*", "Resource": "*"})
+        cloud.iam.put_role_policy(RoleName=role["RoleName"], PolicyName="iam", PolicyDocument=all_iam)
+        cloud.iam.create_user(**user)
+        cloud.direct("iam").create_access_key(**user)
+        assume(cloud.caller, role["Arn"])("iam").delete_user(**user)
+        # The first request in a Region adopts what such an emulator may have loaded.
+        cloud.caller("sqs", FAR).list_queues()
+        assert cloud.iam.list_users()["Users"] == []
+        assert any(name.startswith("iam:DeleteUser was not shared") for name in cloud.unchecked())
+
+
+@pytest.mark.parametrize("account", [ACCOUNTS["ministack"], OTHER_ACCOUNT])
+def test_the_nodes_start_beside_the_emulator_and_get_its_account(binary, tmp_path, account):
+    cluster = Cluster(tmp_path / "data", regions=[HOME], nodes=1)
+    wait = f"until find {cluster.data_dir} -name node.pid | grep -q .; do sleep 0.05; done"
+    command = emulator_command("ministack", tmp_path, MINISTACK_ACCOUNT_ID=account)
+    with contextlib.contextmanager(serve)(cluster, "--emulator", shlex.join(["sh", "-c", f"{wait}; exec {command}"])):
+        for endpoint in (cluster.gateway(), f"http://{cluster.nodes(HOME)[0]['api']}"):
+            assert Caller(endpoint, "test")("kms").create_key()["KeyMetadata"]["AWSAccountId"] == account
 
 
 def test_strict_mode_refuses_a_read_and_the_emulator_ends_with_the_cluster(binary, tmp_path):

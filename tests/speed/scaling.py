@@ -23,6 +23,7 @@ from harness.traffic import Traffic
 Costs = dict[str, float]
 # Between two rotations, so that they share no message, and after the last one.
 PAUSE_S, TAIL_S = 2, 10
+START = "Start to the first key, s"
 RESET_PATHS = {"moto": "/moto-api/reset", "ministack": "/_ministack/reset"}
 
 
@@ -103,13 +104,20 @@ def behind_meridian(name: str) -> Iterator[str]:
         yield cluster.up("--emulator", emulator_command(name, cluster.data_dir.parent))["endpoint"]
 
 
+def cluster_start_s() -> float:
+    began = time.monotonic()
+    with planned(settings.REGIONS, nodes=1) as cluster:
+        Caller(cluster.up()["endpoint"], "test")("kms").create_key()
+        return time.monotonic() - began
+
+
 def emulator_costs(name: str, server: contextlib.AbstractContextManager[str], samples: int) -> Costs:
     began = time.monotonic()
     with server as endpoint:
         caller = Caller(endpoint, "testing")
         kms = caller("kms")
         key = kms.create_key()["KeyMetadata"]["KeyId"]
-        costs = {"Start to the first key, s": time.monotonic() - began}
+        costs = {START: time.monotonic() - began}
         encrypt = functools.partial(kms.encrypt, KeyId=key, Plaintext=bytes(32))
         costs["Encrypt with boto3, ms"] = 1000 * statistics.median(duration_s(encrypt) for _ in range(10 * samples))
 
@@ -132,8 +140,13 @@ def emulators(options: Namespace) -> None:
     for name in RESET_PATHS:
         install(name)
         measure = functools.partial(emulator_costs, name, samples=1 if options.short else 9)
-        turns = [(measure(behind_meridian(name)), measure(alone(name))) for _ in range(options.turns)]
+        turns, starts = [], []
+        for _ in range(options.turns):
+            both, emulator = measure(behind_meridian(name)), measure(alone(name))
+            turns.append((both, emulator))
+            starts.append(({START: both[START]}, {START: max(emulator[START], cluster_start_s())}))
         print_ratios(f"{name} behind Meridian against alone", turns)
+        print_ratios(f"{name} behind Meridian against the slower of the two alone", starts)
 
 
 PARTS = (regions, emulators)

@@ -1,6 +1,7 @@
 //! The emulator of the other AWS services, and its process under `--emulator`.
 
 use kms_os::file::{self, private_dir};
+use kms_types::AccountId;
 use meridian_runner::{Environment, split};
 use meridian_services::{FrontSettings, default_account};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -18,6 +19,7 @@ use tokio::{
 
 pub use crate::emulator_flags::{EmulatorArgs, checked_command};
 use crate::{
+    conventions::{INIT_DIR, OLD_HOOK_DIR},
     credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
     error::{ClusterError, Error, SpecError, io_error},
     layout::{Cluster, DataDir},
@@ -30,6 +32,7 @@ use crate::{
 const START_TIMEOUT: Duration = Duration::from_secs(55);
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MOTO_ACCOUNT: &str = "123456789012";
 /// Ends a process group once its own input does, which also happens if this process is killed.
 const WATCHDOG: &str = "read _; kill -TERM -$0 && sleep 2 && kill -KILL -$0";
 
@@ -53,7 +56,7 @@ impl Cluster {
                 .map(|default| self.serving.account.unwrap_or(default)),
             is_strict: plan.strict,
             is_own_emulator: plan.command.is_some(),
-            starts_empty: plan.command.as_deref().is_some_and(is_moto),
+            starts_empty: plan.command.as_deref().is_some_and(starts_empty),
             shares_key_ids: !plan.is_run_by_owner,
         })
     }
@@ -66,24 +69,47 @@ pub async fn start(
     cluster: &mut Cluster,
     front: &str,
 ) -> Result<Option<EmulatorProcess>, Error> {
+    let mut process = spawn(dir, cluster, front)?;
+    await_account(dir, cluster, process.as_mut()).await?;
+    Ok(process)
+}
+
+/// Like [`start`], but does not wait. It expects the emulator's usual account meanwhile.
+pub(crate) fn spawn(
+    dir: &DataDir,
+    cluster: &mut Cluster,
+    front: &str,
+) -> Result<Option<EmulatorProcess>, Error> {
+    let settings = cluster.front_settings();
+    let plan = &mut cluster.serving.emulator;
+    let Some((settings, command)) = settings.zip(plan.command.as_ref()) else {
+        return Ok(None);
+    };
+    private_dir(dir.root())?;
+    let usual = MOTO_ACCOUNT.parse().ok().filter(|_| is_moto(command));
+    plan.account
+        .get_or_insert(usual.unwrap_or(AccountId::LOCAL));
+    EmulatorProcess::spawn(command, &settings, front, &dir.emulator_log()).map(Some)
+}
+
+/// Under `--drop-in`, waits until the emulator responds, and records its account.
+pub(crate) async fn await_account(
+    dir: &DataDir,
+    cluster: &mut Cluster,
+    mut process: Option<&mut EmulatorProcess>,
+) -> Result<(), Error> {
     let Some(settings) = cluster
         .front_settings()
         .filter(|_| cluster.serving.emulator.drop_in)
     else {
-        return Ok(None);
+        return Ok(());
     };
-    let log = dir.emulator_log();
-    private_dir(dir.root())?;
-    let command = cluster.serving.emulator.command.as_ref();
-    let mut process = command
-        .map(|it| EmulatorProcess::spawn(it, &settings, front, &log))
-        .transpose()?;
     let deadline = Instant::now() + START_TIMEOUT;
     let reason = loop {
         let reason = match timeout_at(deadline, default_account(&settings.url)).await {
             Ok(Ok(account)) => {
                 cluster.serving.emulator.account = Some(account);
-                return cluster.save(dir).map(|()| process);
+                return cluster.save(dir);
             }
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("{} does not respond", settings.url),
@@ -97,7 +123,7 @@ pub async fn start(
     let output = process.map(|_| {
         format!(
             ". It must stay in the foreground, and listen on {{port}}\n{}",
-            tail(&log, 20)
+            tail(&dir.emulator_log(), 20)
         )
     });
     Err(ClusterError::EmulatorFailed(reason + &output.unwrap_or_default()).into())
@@ -135,6 +161,23 @@ pub(crate) async fn keep_through_resets(
         &marker,
         &digest.or(before).unwrap_or_default(),
     )?)
+}
+
+/// MiniStack may load an earlier state, or run scripts that call its own port.
+fn starts_empty(command: &str) -> bool {
+    let words = split(command).unwrap_or_default();
+    let is_ministack = words
+        .first()
+        .is_some_and(|it| Path::new(it).ends_with("ministack"))
+        || words.windows(2).any(|it| it == ["-m", "ministack"]);
+    let has_state = || {
+        command.contains("PERSIST_STATE")
+            || std::env::var_os("PERSIST_STATE").is_some()
+            || [INIT_DIR, OLD_HOOK_DIR]
+                .iter()
+                .any(|it| Path::new(it).exists())
+    };
+    is_moto(command) || is_ministack && !has_state()
 }
 
 fn is_moto(command: &str) -> bool {

@@ -1,7 +1,7 @@
 //! A local cluster that runs inside this process: lock, sockets, gateway, supervisor. Used by
 //! `local up`, drills and benchmarks; decides nothing about how long it runs.
 
-use futures::future::BoxFuture;
+use futures::{FutureExt, future::BoxFuture};
 use kms_os::system::OsEntropy;
 use std::{
     fs::{File, OpenOptions, TryLockError},
@@ -53,6 +53,8 @@ pub struct Running {
     tasks: JoinSet<()>,
     gateway: Arc<Gateway>,
     emulator: Option<EmulatorProcess>,
+    /// Cancelled by [`Self::open`].
+    closed: CancellationToken,
     /// Held to the end, so that there is never a second supervisor.
     lock: File,
 }
@@ -80,6 +82,34 @@ pub fn start(
 /// Like [`start`], and the gateway reports `status` from its first request.
 pub(crate) async fn start_with_status(
     dir: &DataDir,
+    cluster: Cluster,
+    restart: Restart,
+    carriage: Carriage,
+    status: Option<Arc<EmulatorStatus>>,
+) -> Result<Running, Error> {
+    let mut running = start_closed(dir, cluster, restart, carriage, status.clone()).await?;
+    let expected = running.cluster.serving.first_account();
+    let opened = match running.await_emulator().await {
+        // The nodes have the account in their configuration.
+        Ok(cluster) if cluster.serving.first_account() != expected => {
+            let emulator = running.emulator.take();
+            let lock = running.stop().await;
+            running = start_nodes(dir, cluster, restart, carriage, status, lock).await?;
+            running.emulator = emulator;
+            running.open()
+        }
+        awaited => awaited.and_then(|_| running.open()),
+    };
+    if let Err(error) = opened {
+        running.stop().await;
+        return Err(error);
+    }
+    Ok(running)
+}
+
+/// Starts the emulator and the nodes side by side. Clients are admitted by [`Running::open`].
+pub(crate) async fn start_closed(
+    dir: &DataDir,
     mut cluster: Cluster,
     restart: Restart,
     carriage: Carriage,
@@ -92,8 +122,27 @@ pub(crate) async fn start_with_status(
     let mut emulator = None;
     if !cluster.serving.emulator.is_run_by_owner {
         let front = cluster.endpoint();
-        emulator = emulator::start(dir, &mut cluster, &front).await?;
+        emulator = emulator::spawn(dir, &mut cluster, &front)?;
+        // Nothing suggests the account of an emulator at a URL.
+        if emulator.is_none() {
+            emulator::await_account(dir, &mut cluster, None).await?;
+        }
     }
+    let running = start_nodes(dir, cluster, restart, carriage, status, lock).await?;
+    Ok(Running {
+        emulator,
+        ..running
+    })
+}
+
+async fn start_nodes(
+    dir: &DataDir,
+    cluster: Cluster,
+    restart: Restart,
+    carriage: Carriage,
+    status: Option<Arc<EmulatorStatus>>,
+    lock: File,
+) -> Result<Running, Error> {
     env_files::write(dir, &cluster)?;
     generate::api_certificate(dir, &cluster.serving.certified())?;
     let cluster = Arc::new(cluster);
@@ -119,8 +168,10 @@ pub(crate) async fn start_with_status(
     if let Some(front) = gateway.open_services(dir, &cluster)? {
         tasks.spawn(front.run_background());
     }
+    let closed = CancellationToken::new();
     if cluster.serving.emulator.drop_in && !cluster.serving.emulator.is_run_by_owner {
-        tasks.spawn(gateway.prepare_drop_in(dir.clone(), cluster.clone()).await);
+        let preparation = gateway.prepare_drop_in(dir.clone(), cluster.clone()).await;
+        tasks.spawn(closed.clone().cancelled_owned().then(|()| preparation));
         // An emulator may have routes of these names.
         let default = || {
             cluster
@@ -133,7 +184,6 @@ pub(crate) async fn start_with_status(
             gateway.status.get_or_init(|| status);
         }
     }
-    tasks.spawn(gateway.clone().serve(gateway::main_door(&cluster)?));
     for region in cluster.data_regions() {
         if let Some(door) = gateway::region_door(&cluster.serving, region)? {
             attendants.of_region(&region.name, gateway.clone().serve(door));
@@ -164,10 +214,6 @@ pub(crate) async fn start_with_status(
         attendants,
     };
     let mut supervisor = Supervisor::new(parts, events.clone(), stop.clone());
-    tasks.spawn(control::serve(
-        control::bind(&dir.socket(&cluster.deployment))?,
-        events.clone(),
-    ));
     supervisor.start_all()?;
     let supervisor = tokio::spawn(supervisor.run(inbox));
     Ok(Running {
@@ -178,7 +224,8 @@ pub(crate) async fn start_with_status(
         supervisor,
         tasks,
         gateway,
-        emulator,
+        emulator: None,
+        closed,
         lock,
     })
 }
@@ -212,6 +259,26 @@ pub fn is_supervised(dir: &DataDir) -> bool {
 }
 
 impl Running {
+    /// Waits for the emulator that [`start_closed`] has started, and returns the cluster with its
+    /// true account.
+    pub(crate) async fn await_emulator(&mut self) -> Result<Cluster, Error> {
+        let mut cluster = Cluster::clone(&self.cluster);
+        if let Some(process) = &mut self.emulator {
+            emulator::await_account(&self.dir, &mut cluster, Some(process)).await?;
+        }
+        Ok(cluster)
+    }
+
+    /// Opens the gateway's port and the control socket.
+    pub(crate) fn open(&mut self) -> Result<(), Error> {
+        self.serve(gateway::main_door(&self.cluster)?);
+        let socket = control::bind(&self.dir.socket(&self.cluster.deployment))?;
+        self.tasks
+            .spawn(control::serve(socket, self.events.clone()));
+        self.closed.cancel();
+        Ok(())
+    }
+
     /// Serves one more port until the cluster stops.
     pub(crate) fn serve(&mut self, door: gateway::Door) {
         self.tasks.spawn(self.gateway.clone().serve(door));

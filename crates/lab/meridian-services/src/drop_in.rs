@@ -63,7 +63,8 @@ pub(crate) struct DropIn {
     pub(crate) current_regions: Mutex<BTreeSet<Region>>,
 }
 
-/// Asks an emulator for the account of unknown access keys.
+/// Asks an emulator for the account of unknown access keys. It also makes it load its KMS, while
+/// the nodes still start.
 pub fn default_account(url: &EmulatorUrl) -> BoxFuture<'_, Result<AccountId>> {
     Box::pin(async move {
         let request = Request::post("/")
@@ -72,8 +73,15 @@ pub fn default_account(url: &EmulatorUrl) -> BoxFuture<'_, Result<AccountId>> {
         let request = request.body(Bytes::from("Action=GetCallerIdentity&Version=2011-06-15"));
         let mut request = request.map_err(Error::internal)?;
         sign_again(&mut request, ("test", "test", None), "us-east-1", "sts")?;
-        let response =
-            read_success(Emulator::new(url.clone()).send(request.map(full)).await?).await?;
+        let emulator = Emulator::new(url.clone());
+        let response = read_success(emulator.send(request.map(full)).await?).await?;
+        let listing = Request::post("/")
+            .header("host", "localhost")
+            .header("x-amz-target", "TrentService.ListKeys")
+            .header("content-type", "application/x-amz-json-1.1");
+        let mut listing = listing.body(Bytes::from("{}")).map_err(Error::internal)?;
+        sign_again(&mut listing, ("test", "test", None), "us-east-1", "kms")?;
+        emulator.send(listing.map(full)).await?;
         Element::parse(response.body())?
             .find_text("Account")
             .parse()

@@ -78,8 +78,8 @@ pub struct FrontSettings {
     pub is_strict: bool,
     /// Whether Meridian has started the emulator, and so has pointed its functions at the front.
     pub is_own_emulator: bool,
-    /// Whether the emulator has nothing to adopt at the start. Asking moto would load all its
-    /// services, which takes seconds.
+    /// Whether the emulator has nothing to adopt at the start. Asking for its stacks would load
+    /// all its services, which takes seconds.
     pub starts_empty: bool,
     /// Whether CreateKey may be changed to take the emulator's id. Its retries then differ.
     pub shares_key_ids: bool,

@@ -10,6 +10,7 @@ use kms_os::{
 use kms_types::{AccountId, Region};
 use meridian_runner::Environment;
 use meridian_services::{Leniency, Placeholders};
+use rustix::fs::{StatVfsMountFlags, statvfs};
 use std::{
     env,
     net::{IpAddr, SocketAddr},
@@ -22,8 +23,8 @@ use super::{flags::DATA_DIR_VARIABLE, serving::warn_if_trusting};
 use crate::{
     control_api::{self, Access},
     conventions::{
-        EmulationPlan, EmulatorStatus, Hook, HookRunner, HookStage, INIT_DIR, describe_ports,
-        find_hooks, find_old_hooks, skipped_scripts,
+        EmulationPlan, EmulatorStatus, Hook, HookRunner, HookStage, INIT_DIR, LOCAL_KMS_VOLUME,
+        describe_ports, find_hooks, find_old_hooks, skipped_scripts,
     },
     credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
     emulator::keep_through_resets,
@@ -83,13 +84,18 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
     let init_dir = args.init_dir.as_deref().unwrap_or(Path::new(INIT_DIR));
     let mut found = find_hooks(init_dir)?;
     let mounts = mount_points();
-    let is_in_use = |path: &Path| {
+    let is_mounted = |path: &Path| mounts.iter().any(|it| it == path);
+    let has_files = |path: &Path| {
         let mut entries = WalkDir::new(path).into_iter().flatten();
-        mounts.iter().any(|it| it == path) || entries.any(|it| !it.file_type().is_dir())
+        entries.any(|it| !it.file_type().is_dir())
     };
+    let is_in_use = |path: &Path| is_mounted(path) || has_files(path);
     let mut plan = EmulationPlan::new(&variable, Path::try_exists, is_in_use, !found.is_empty())?;
-    if args.drop_in_remote {
-        plan.use_local_kms_volume(&mounts, Path::try_exists)?;
+    let volume = Path::new(LOCAL_KMS_VOLUME);
+    let is_read_only =
+        || statvfs(volume).is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::RDONLY));
+    if args.drop_in_remote && is_mounted(volume) && !is_read_only() {
+        plan.use_local_kms_volume(Path::try_exists, is_in_use, has_files(volume))?;
     }
     if args.init_dir.is_some() && found.is_empty() {
         plan.warnings
@@ -211,11 +217,12 @@ async fn serve(
 
     let status = Some(hooks.status.clone());
     let running = slot.insert(
-        running::start_with_status(dir, cluster, Restart::Backoff, Carriage::Supervisor, status)
-            .await?,
+        running::start_closed(dir, cluster, Restart::Backoff, Carriage::Supervisor, status).await?,
     );
-    // The gateway holds up all requests until the nodes serve.
     running.gateway().emulation.get_or_init(|| emulation);
+    // The nodes have a fixed account, whichever the emulator reports.
+    running.await_emulator().await?;
+    running.open()?;
     let cluster = running.cluster.clone();
     let place = |port| SocketAddr::new(cluster.serving.address(), port);
     let _control_api = control_api::start(dir, plan.control_port.map_or(loopback(0), place))?;

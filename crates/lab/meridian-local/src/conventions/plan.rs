@@ -28,8 +28,8 @@ use crate::{
 };
 
 pub(crate) const INIT_DIR: &str = "/etc/localstack/init";
-const OLD_HOOK_DIR: &str = "/docker-entrypoint-initaws.d";
-const LOCAL_KMS_VOLUME: &str = "/data";
+pub(crate) const OLD_HOOK_DIR: &str = "/docker-entrypoint-initaws.d";
+pub(crate) const LOCAL_KMS_VOLUME: &str = "/data";
 const MOTO: &str = "moto_server";
 /// The health route lists these for an emulator, unless SERVICES names others.
 const USUAL_SERVICES: &str = "dynamodb,ec2,lambda,logs,rds,s3,secretsmanager,sns,sqs,ssm";
@@ -62,8 +62,10 @@ pub(crate) struct EmulationPlan {
     pub(crate) is_eager: bool,
     /// The directory in which the keys outlast this start.
     pub(crate) persistence: Option<PathBuf>,
-    /// Whether nothing says that this is LocalStack, or where the keys belong.
-    may_use_local_kms_volume: bool,
+    /// Whether the user has set `MERIDIAN_PERSIST`.
+    is_persistence_chosen: bool,
+    /// Whether hooks or variables show that the project was written for LocalStack.
+    is_localstack: bool,
     has_hooks: bool,
     /// The hook directory of LocalStack before 2.0, if it is to be used.
     pub(crate) old_hooks: Option<PathBuf>,
@@ -141,9 +143,10 @@ impl EmulationPlan {
         let starts_emulator = emulator.emulator.is_some();
         let mut plan = Self {
             persistence: storage::directory(&variables, starts_emulator, &exists, &is_in_use)?,
-            may_use_local_kms_volume: !has_hooks
-                && old_hooks.is_none()
-                && !variables.has(&[PERSIST_VARIABLE, "SERVICES", "MERIDIAN_EMULATOR"]),
+            is_persistence_chosen: variables.has(&[PERSIST_VARIABLE]),
+            is_localstack: has_hooks
+                || old_hooks.is_some()
+                || variables.has(&["SERVICES", "MERIDIAN_EMULATOR"]),
             address: places
                 .first()
                 .map_or(Ipv4Addr::UNSPECIFIED.into(), |(address, _)| *address),
@@ -170,20 +173,27 @@ impl EmulationPlan {
         Some(self.local_kms.port).filter(|port| !self.localstack_ports.contains(port))
     }
 
-    /// The image of local-kms sets `KMS_DATA_PATH`, so its users only mount a volume there.
+    /// Keeps the keys in a writable mount at `/data`. The image of local-kms sets `KMS_DATA_PATH`,
+    /// so its users only mount a volume there.
     pub(crate) fn use_local_kms_volume(
         &mut self,
-        mounts: &[PathBuf],
         exists: impl Fn(&Path) -> io::Result<bool>,
+        is_in_use: impl Fn(&Path) -> bool,
+        has_files: bool,
     ) -> Result<(), SpecError> {
-        let volume = PathBuf::from(LOCAL_KMS_VOLUME);
-        if self.persistence.is_none() && self.may_use_local_kms_volume && mounts.contains(&volume) {
-            self.persistence = Some(storage::without_foreign_keys(
-                "KMS_DATA_PATH",
-                volume,
-                exists,
-            )?);
+        // `PERSISTENCE=1` falls back to a directory that ends with the container.
+        let is_kept = |it: &PathBuf| it != Path::new(storage::VOLUME) || is_in_use(it);
+        if self.is_persistence_chosen || self.persistence.as_ref().is_some_and(is_kept) {
+            return Ok(());
         }
+        let volume = PathBuf::from(LOCAL_KMS_VOLUME);
+        let volume = storage::without_foreign_keys("KMS_DATA_PATH", volume, &exists)?;
+        // LocalStack gives `/data` no meaning, so its projects mount their fixtures there.
+        if self.is_localstack && has_files && !exists(&volume.join("meridian")).unwrap_or(false) {
+            let why = "this mount has other files, so it may not be meant for the keys";
+            return Err(storage::refusal("KMS_DATA_PATH", &volume, why));
+        }
+        self.persistence = Some(volume);
         Ok(())
     }
 
@@ -253,9 +263,11 @@ impl LocalKmsPlan {
         };
         let port = variables.parse(&["PORT"], "8080", parse_port)?;
         if let (None, Some(name)) = (&seed, names.iter().find(|it| variables.has(&[it]))) {
-            warnings.push(format!(
-                "{name}={named:?} does not exist, so no keys are seeded"
-            ));
+            return Err(SpecError::Variable {
+                name,
+                value: named.display().to_string(),
+                reason: "the file does not exist; mount it, or unset the variable".into(),
+            });
         } else if seed.is_some()
             && !is_provider
             && (has_hooks || variables.has(&["SERVICES", "DEFAULT_REGION", "EDGE_PORT"]))

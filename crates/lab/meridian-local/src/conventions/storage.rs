@@ -9,7 +9,7 @@ use super::variables::{Variables, parse_switch};
 use crate::error::SpecError;
 
 pub(super) const PERSIST_VARIABLE: &str = "MERIDIAN_PERSIST";
-const VOLUME: &str = "/var/lib/localstack";
+pub(super) const VOLUME: &str = "/var/lib/localstack";
 /// Where LocalStack had its volume before 1.0.
 const OLD_VOLUME: &str = "/tmp/localstack";
 /// The database of local-kms, and LocalStack's saved KMS.
@@ -78,7 +78,7 @@ pub(super) fn without_foreign_keys(
     }
 }
 
-fn refusal(name: &'static str, directory: &Path, why: &str) -> SpecError {
+pub(super) fn refusal(name: &'static str, directory: &Path, why: &str) -> SpecError {
     let shown = directory.display();
     SpecError::Variable {
         name,

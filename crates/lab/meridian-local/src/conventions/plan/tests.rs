@@ -104,6 +104,7 @@ fn what_cannot_be_honoured_is_named() {
         "REGION=local",
         "PORT=0",
         "GATEWAY_LISTEN=a:1",
+        "SEED_PATH=/absent",
         &long,
     ] {
         let error = plan(variable, false).unwrap_err().to_string();
@@ -112,13 +113,7 @@ fn what_cannot_be_honoured_is_named() {
             "{error}"
         );
     }
-    assert_eq!(
-        plan("AUTO_LOAD_POD=a;SEED_PATH=/a", false)
-            .unwrap()
-            .warnings
-            .len(),
-        2
-    );
+    assert_eq!(plan("AUTO_LOAD_POD=a", false).unwrap().warnings.len(), 1);
     assert!(plan("PERSISTENCE=0", false).unwrap().warnings.is_empty());
 }
 
@@ -170,7 +165,6 @@ fn every_variable_changes_the_plan_or_is_named_without_its_value() {
                     // These ask for nothing new, or have a warning of their own.
                     let is_idle = base
                         .contains(&format!("{}=", name.trim_start_matches("LOCALSTACK_")))
-                        || name.contains("SEED_PATH") && warnings.contains("does not exist")
                         || name.ends_with("SERVICES") && warnings.contains("omits");
                     assert!(
                         is_named || after != before || is_idle,
@@ -351,19 +345,24 @@ fn the_emulators_variables_keep_the_keys_or_end_the_start() {
 }
 
 #[test]
-fn a_volume_of_local_kms_keeps_the_keys_unless_it_has_keys_that_would_seem_lost() {
-    let mounts = [PathBuf::from("/data")];
+fn a_volume_of_local_kms_keeps_the_keys_or_ends_the_start() {
     for (variables, files, expected) in [
-        ("", "", Some(true)),
+        ("", "", Some("/data")),
+        ("", "/data/seed.yaml", Some("/data")),
         ("", "/data/CURRENT", None),
-        ("", "/data/CURRENT /data/meridian", Some(true)),
-        ("SERVICES=kms", "", Some(false)),
-        ("MERIDIAN_PERSIST=0", "/data/CURRENT", Some(false)),
+        ("", "/data/CURRENT /data/meridian", Some("/data")),
+        ("SERVICES=kms,s3", "", Some("/data")),
+        ("SERVICES=kms", "/data/meridian", Some("/data")),
+        ("SERVICES=kms", "/data/orders.json", None),
+        ("PERSISTENCE=1", "", Some("/data")),
+        ("KMS_DATA_PATH=/a", "", Some("/a")),
+        ("MERIDIAN_PERSIST=0", "/data/CURRENT", Some("")),
     ] {
         let mut plan = plan(variables, false).unwrap();
         let exists = |path: &Path| Ok(files.split(' ').any(|it| Path::new(it) == path));
-        let result = plan.use_local_kms_volume(&mounts, exists).ok();
-        assert_eq!(result.map(|()| plan.persistence.is_some()), expected);
+        let result = plan.use_local_kms_volume(exists, |_| false, !files.is_empty());
+        let kept = result.ok().map(|()| plan.persistence.unwrap_or_default());
+        assert_eq!(kept, expected.map(PathBuf::from), "{variables} {files}");
     }
 }
 
