@@ -122,6 +122,10 @@ def generate(dice):
     return dice.sample(tests, len(tests))
 
 
+def starts(cluster):
+    return [path.read_text().count("== start of node") for path in sorted(cluster.data_dir.glob("*/node-*/log/node.log"))]
+
+
 def pids(cluster):
     return {node["pid"] for region in cluster.status()["regions"] for node in region["nodes"]}
 
@@ -137,15 +141,19 @@ def test_no_generated_test_leaves_a_trace_and_only_one_with_effects_costs_a_rest
     subject.api("DELETE", "/v1/calls")
     expected = subject.reads()
     assert expected["audit"]
+    has_reused_a_process = False
     for steps in generate(random.Random(settings.SEED)):
         # Removes the audit records of the reads.
         subject.api("POST", "/v1/reset")
-        before = pids(subject.cluster)
+        before, first_pids = starts(subject.cluster), pids(subject.cluster)
         for step in steps:
             STEPS[step](subject)
         subject.api("POST", "/v1/reset")
         assert subject.reads() == expected, steps
-        assert before & pids(subject.cluster) == (before if INERT.keys() >= set(steps) else set()), steps
+        is_inert = INERT.keys() >= set(steps)
+        assert {now == then for now, then in zip(starts(subject.cluster), before, strict=True)} == {is_inert}, steps
+        has_reused_a_process |= not is_inert and bool(first_pids & pids(subject.cluster))
+    assert has_reused_a_process
 
 
 def test_the_reset_of_an_emulator_also_undoes_what_went_past_the_gateway(binary, tmp_path):
@@ -154,7 +162,7 @@ def test_the_reset_of_an_emulator_also_undoes_what_went_past_the_gateway(binary,
 
         def reset():
             assert urllib3.request("POST", f"{cluster.gateway()}/_ministack/reset", timeout=120).status == 200
-            return pids(cluster)
+            return starts(cluster)
 
         s3, node = Caller(cluster.gateway(), "testing")("s3"), clients.node(cluster, HOME, 1)
         before = reset()

@@ -1,8 +1,10 @@
 //! What the supervisor of a local cluster sends to one of its nodes: a line of JSON on standard
-//! input for each change. Nobody but the process that started the node can write there.
+//! input for each change, or the word to close or open the node. Nobody but the process that
+//! started the node can write there.
 
 use kms_engine::disturbance::{Disturbance, Disturbances};
 use kms_os::write_monitor::inject_delay;
+use meridian_local::process::{CLOSE_LINE, OPEN_LINE};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::BufRead;
 use tokio::sync::{oneshot, watch};
@@ -10,13 +12,16 @@ use tokio::sync::{oneshot, watch};
 /// Follows standard input, beginning with `first`. The future completes when the input ends.
 ///
 /// A thread of its own reads: a read that tokio waits for would hold up the end of the process.
-pub(crate) fn follow(first: Disturbance) -> (Disturbances, impl Future<Output = ()>) {
+pub(crate) fn follow(
+    first: Disturbance,
+    is_closed: watch::Sender<bool>,
+) -> (Disturbances, impl Future<Output = ()>) {
     // Before the node opens a file: starting again makes no room on a full disk.
     disturb_disk(&first);
     let (sender, disturbances) = watch::channel(first);
     let (ended, end) = oneshot::channel();
     std::thread::spawn(move || {
-        obey(std::io::stdin().lock(), &sender, disturb_disk);
+        obey(std::io::stdin().lock(), &sender, &is_closed, disturb_disk);
         // A hung disk must not keep the node from ending with its supervisor.
         inject_delay(0);
         let _ = ended.send(());
@@ -24,10 +29,19 @@ pub(crate) fn follow(first: Disturbance) -> (Disturbances, impl Future<Output = 
     (disturbances, async move { drop(end.await) })
 }
 
-fn obey(lines: impl BufRead, sender: &watch::Sender<Disturbance>, limit: impl Fn(&Disturbance)) {
+fn obey(
+    lines: impl BufRead,
+    sender: &watch::Sender<Disturbance>,
+    is_closed: &watch::Sender<bool>,
+    limit: impl Fn(&Disturbance),
+) {
     for line in lines.lines() {
         // Input that cannot be read is at its end, and the node with it.
         let Ok(line) = line else { return };
+        if [CLOSE_LINE, OPEN_LINE].contains(&line.as_str()) {
+            is_closed.send_replace(line == CLOSE_LINE);
+            continue;
+        }
         match serde_json::from_str::<Disturbance>(&line) {
             Ok(disturbance) => {
                 tracing::warn!(?disturbance, "injected faults changed");
@@ -70,9 +84,12 @@ mod tests {
         let (sender, disturbances) = watch::channel(Disturbance::default());
         let text = b"{\"skew_ms\":5}\n{nonsense\n\n{\"skew_ms\":-90000,\"disk_full\":true}\n{\"speed\":1}\n";
         let limited = std::cell::RefCell::new(Vec::new());
-        obey(&text[..], &sender, |disturbance| {
-            limited.borrow_mut().push(disturbance.disk_full)
-        });
+        obey(
+            &text[..],
+            &sender,
+            &watch::Sender::new(false),
+            |disturbance| limited.borrow_mut().push(disturbance.disk_full),
+        );
         let last = disturbances.borrow();
         assert_eq!((last.skew_ms, last.disk_full), (-90_000, true));
         assert_eq!(*limited.borrow(), [false, true]);

@@ -18,6 +18,7 @@ mod migrate;
 pub mod opener;
 pub mod operate;
 mod recover;
+mod reopen;
 pub mod restore;
 mod second_start;
 pub mod server;

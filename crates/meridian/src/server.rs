@@ -2,7 +2,7 @@
 //! it.
 
 use clap::{Args, ValueEnum};
-use futures::future::BoxFuture;
+use futures::{FutureExt, future::BoxFuture};
 use kms_client::AwsEnvironment;
 use kms_engine::disturbance::{Disturbance, Disturbances};
 use kms_node::{
@@ -23,6 +23,7 @@ use kms_os::{
 use kms_procedures::kit::public;
 use kms_recovery::{profile::Profile, toml_file};
 use kms_rootkey::FileProvider;
+use meridian_local::process::CLOSED_LINE;
 use std::{
     error::Error,
     io::{self, IsTerminal},
@@ -30,14 +31,16 @@ use std::{
     num::NonZeroU32,
     path::{Path, PathBuf},
 };
+use tokio::sync::watch;
 use zeroize::Zeroizing;
 
 use crate::{
+    cli::runtime,
     data_dir::DataDirArgs,
     disturbances,
     failure::Failure,
     logging::{self, LogFormat, LogLevels},
-    opener, second_start,
+    opener, reopen, second_start,
 };
 
 /// Examples of the command.
@@ -200,15 +203,82 @@ pub enum RateModeArg {
 }
 
 /// Runs the node until SIGTERM, Ctrl-C, or the end of standard input where asked.
-pub async fn run(
-    args: ServerArgs,
-    mut config: NodeConfig,
+pub fn run(
+    args: &ServerArgs,
+    config: NodeConfig,
     levels: LogLevels,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let mut runtime = runtime()?;
+    let entered = runtime.enter();
+    let mut config = complete_config(config, args)?;
+    // Unauthenticated clients could use up the usual 1,024 before the port reaches its own limit.
+    platform::raise_open_file_limit(65_536);
+    // A file that may not grow is an error of the write, as a full disk is, and not the end of the
+    // process by SIGXFSZ.
+    Signals::catch(&[SIGXFSZ])?;
+    if !args.second_start {
+        second_start::after_damaged_state(config.data_dir.clone());
+    }
+    let (closer, mut is_closed) = watch::channel(false);
+    let (disturbances, input_ended) = input(&config, args, closer)?;
+    let reloaded = args.clone();
+    let reload = move || reload(&reloaded, &levels);
+    let signals = Signals::catch(&[SIGINT, SIGTERM, SIGHUP])?;
+    let stop = stop_requested(signals, input_ended, reload).shared();
+    drop(entered);
+    let ended = loop {
+        let data_dir = config.data_dir.clone();
+        let node = run_node(config, disturbances.clone(), stop.clone().boxed());
+        if let Some(ended) = runtime.block_on(unless(&mut is_closed, true, node)) {
+            break ended;
+        }
+        // Ends every task of the node where it stands.
+        drop(runtime);
+        if !reopen::await_release(&data_dir) {
+            tracing::info!("exiting for a reset, because files may still be open");
+            logging::flush();
+            return Ok(());
+        }
+        tracing::info!("closed for a reset");
+        kms_os::say!("{CLOSED_LINE}");
+        runtime = self::runtime()?;
+        if let Some(()) = runtime.block_on(unless(&mut is_closed, false, stop.clone())) {
+            break Ok(());
+        }
+        config = complete_config(read_config(&args.config, &args.storage)?, args)?;
+    };
+    // A read of standard input that never ends must not keep a stopped node alive.
+    runtime.shutdown_background();
+    if !logging::flush()
+        && let Err(error) = &ended
+    {
+        tracing::error!("{}", kms_os::error::explain(error));
+        // Printing the error would block, and no service manager would restart the node.
+        std::process::exit(1);
+    }
+    Ok(ended?)
+}
+
+/// Returns `None` if the flag has this value before `work` ends.
+async fn unless<T>(
+    flag: &mut watch::Receiver<bool>,
+    value: bool,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        result = work => Some(result),
+        Ok(_) = flag.wait_for(|it| *it == value) => None,
+    }
+}
+
+fn complete_config(
+    mut config: NodeConfig,
+    args: &ServerArgs,
+) -> Result<NodeConfig, Box<dyn Error + Send + Sync>> {
     // What was typed wins over the file. `run_node` checks the configuration once more, so that no
     // flag leads around a rule such as that of loopback addresses for `[local]`.
-    override_settings(&mut config, &args)?;
-    override_backup(&mut config, &args)?;
+    override_settings(&mut config, args)?;
+    override_backup(&mut config, args)?;
     if let Some(file) = &args.key_stores {
         add_key_stores(&mut config, file)?;
     }
@@ -218,8 +288,8 @@ pub async fn run(
     let file = args.root_key_passphrase_file.clone();
     set_passphrase(&mut config, args.root_key_passphrase.clone(), file)?;
     config.attestation_root = args.attestation_root.clone().or(config.attestation_root);
-    override_audit(&mut config, &args);
-    override_traces(&mut config, &args);
+    override_audit(&mut config, args);
+    override_traces(&mut config, args);
     config.listen.api = args.listen_api.unwrap_or(config.listen.api);
     config.listen.health = args.listen_health.or(config.listen.health);
     config.listen.cluster = args.listen_cluster.unwrap_or(config.listen.cluster);
@@ -231,28 +301,7 @@ pub async fn run(
             |error: &_| tracing::warn!(%error, "the recovery kit is not registered from here");
         config.kit_registration = public::read(&public_kit).inspect_err(warn).ok();
     }
-    // Unauthenticated clients could use up the usual 1,024 before the port reaches its own limit.
-    platform::raise_open_file_limit(65_536);
-    // A file that may not grow is an error of the write, as a full disk is, and not the end of the
-    // process by SIGXFSZ.
-    Signals::catch(&[SIGXFSZ])?;
-    if !args.second_start {
-        second_start::after_damaged_state(config.data_dir.clone());
-    }
-    let (disturbances, input_ended) =
-        input(&config, args.stop_on_stdin_eof, args.disturbance.as_deref())?;
-    let reload = move || reload(&args, &levels);
-    let signals = Signals::catch(&[SIGINT, SIGTERM, SIGHUP])?;
-    let stop = stop_requested(signals, input_ended, reload);
-    let ended = run_node(config, disturbances, Box::pin(stop)).await;
-    if !logging::flush()
-        && let Err(error) = &ended
-    {
-        tracing::error!("{}", kms_os::error::explain(error));
-        // Printing the error would block, and no service manager would restart the node.
-        std::process::exit(1);
-    }
-    Ok(ended?)
+    Ok(config)
 }
 
 /// From the environment, a file, or whoever sits at the terminal. Without it the node starts, and
@@ -283,18 +332,20 @@ fn set_passphrase(
 /// What standard input says to a node of a local cluster, and when it ends, where that matters.
 fn input(
     config: &NodeConfig,
-    stop_on_eof: bool,
-    disturbance: Option<&str>,
+    args: &ServerArgs,
+    is_closed: watch::Sender<bool>,
 ) -> Result<(Disturbances, BoxFuture<'static, ()>), Box<dyn Error + Send + Sync>> {
-    let first: Disturbance = disturbance
+    let first: Disturbance = args
+        .disturbance
+        .as_deref()
         .map(serde_json::from_str)
         .transpose()?
         .unwrap_or_default();
-    Ok(match (stop_on_eof, &config.local) {
+    Ok(match (args.stop_on_stdin_eof, &config.local) {
         // Only a local cluster's node obeys what is written there; any other looks for the end
         // alone.
         (true, Some(_)) => {
-            let (disturbances, ended) = disturbances::follow(first);
+            let (disturbances, ended) = disturbances::follow(first, is_closed);
             (disturbances, Box::pin(ended))
         }
         (true, None) => (Disturbance::none(), Box::pin(stdin_ended())),

@@ -19,6 +19,13 @@ pub enum Event {
         /// How.
         status: io::Result<ExitStatus>,
     },
+    /// A node has stopped as it was told to, and its process waits to start it again.
+    Closed {
+        /// The node.
+        node: NodeKey,
+        /// Which of its processes.
+        generation: u64,
+    },
     /// A delayed restart falls due.
     Restart {
         /// The node.

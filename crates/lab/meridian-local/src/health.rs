@@ -173,7 +173,8 @@ pub async fn watch_node(probe: Probe, node: NodeKey, address: SocketAddr, table:
         }
         let start = started.borrow_and_update().get(&node).copied();
         let is_starting = start.is_some_and(|start| start.elapsed() < STARTING_PERIOD);
-        match is_starting && !health.borrow().ready {
+        let Health { ready, is_down, .. } = *health.borrow();
+        match is_starting && !ready && !is_down {
             true => sleep(table.starting_interval()).await,
             false => drop(timeout(INTERVAL, started.changed()).await),
         }

@@ -1,5 +1,6 @@
 //! One node as a child process: started, signalled, waited for. Decides nothing about when.
 
+use futures::future::OptionFuture;
 use kms_os::{file::private_dir, system::now};
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
@@ -9,11 +10,13 @@ use std::{
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     sync::LazyLock,
+    time::Duration,
 };
 use tokio::{
-    io::AsyncWriteExt,
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     process::{Child, ChildStderr, ChildStdin, Command},
     sync::mpsc,
+    time::{Instant, sleep_until},
 };
 
 use crate::{
@@ -24,13 +27,24 @@ use crate::{
     node_key::NodeKey,
 };
 
-/// A log larger than this is set aside when its node starts again.
+/// On a node's standard input: stop at once, as if killed, but keep the process.
+pub const CLOSE_LINE: &str = "close";
+/// On its standard output: it has no file of its data directory open any more.
+pub const CLOSED_LINE: &str = "closed";
+/// On its standard input after that: start again.
+pub const OPEN_LINE: &str = "open";
+
+/// A node that takes longer to close is killed. It may be generating a key. Or sled's flusher has
+/// met a taken allocator lock at its exit, and its timer slack makes seconds of that `sleep(0)`.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// A log larger than this is set aside when its node gets a new process.
 const LOG_BYTES: u64 = 64 << 20;
 
 /// Tells a node that it need not repeat the self-test.
 const SELF_TESTED_VARIABLE: &str = "MERIDIAN_SELF_TESTED";
 
-/// Begins the part of a log that one process wrote.
+/// Begins the part of a log that belongs to one start.
 const START_MARK: &str = "== start of node ";
 
 /// A running child. Its standard input ends when this program does, however it ends, and then the
@@ -46,6 +60,7 @@ enum Order {
     Signal(Signal),
     /// A line for its standard input.
     Write(String),
+    Close,
 }
 
 /// What starts nodes.
@@ -68,8 +83,9 @@ impl Launcher {
         generation: u64,
         events: mpsc::UnboundedSender<Event>,
     ) -> Result<NodeProcess, Error> {
+        rotate_log(&self.dir.node_log(node));
         let log = self.begin_log(node)?;
-        let mut command = self.command(node, &log)?;
+        let mut command = self.command(node);
         if *disturbance != Disturbance::default() {
             command.arg("--disturbance").arg(disturbance.line());
         }
@@ -84,7 +100,11 @@ impl Launcher {
         let (orders, received) = mpsc::unbounded_channel();
         let node = node.clone();
         tokio::spawn(async move {
-            let attended = attend(child, stdin, received);
+            let on_closed = || {
+                let node = node.clone();
+                let _ = events.send(Event::Closed { node, generation });
+            };
+            let attended = attend(child, stdin, received, on_closed);
             // The log first has all that the process wrote: whoever learns of its end reads there
             // why it came.
             let (status, ()) = tokio::join!(attended, keep(stderr, log));
@@ -98,6 +118,13 @@ impl Launcher {
             });
         });
         Ok(NodeProcess { pid, orders })
+    }
+
+    /// Starts `node` again in the process that has closed it.
+    pub(crate) fn reopen(&self, node: &NodeKey, process: &NodeProcess) -> Result<(), Error> {
+        self.begin_log(node)?;
+        let _ = process.orders.send(Order::Write(OPEN_LINE.to_owned()));
+        Ok(())
     }
 
     /// Records why `node` is not started, so that its log does not end with an earlier process.
@@ -116,15 +143,13 @@ impl Launcher {
         Ok(log)
     }
 
-    fn command(&self, node: &NodeKey, log: &File) -> Result<Command, Error> {
-        let path = self.dir.node_log(node);
-        let output = log.try_clone().map_err(io_error("open", &path))?;
+    fn command(&self, node: &NodeKey) -> Command {
         let mut command = Command::new(&self.program);
         command
             .args(["server", "--stop-on-stdin-eof", "--config"])
             .arg(self.dir.node_config(node))
             .stdin(Stdio::piped())
-            .stdout(output)
+            .stdout(Stdio::piped())
             // Not a file of the node: it must be able to say that its disk is full.
             .stderr(Stdio::piped())
             // Its own group: a Ctrl-C at the terminal reaches the supervisor alone, which then
@@ -141,7 +166,7 @@ impl Launcher {
             true => command.env(SELF_TESTED_VARIABLE, "1"),
             false => command.env_remove(SELF_TESTED_VARIABLE),
         };
-        Ok(command)
+        command
     }
 }
 
@@ -163,6 +188,11 @@ impl NodeProcess {
     pub fn disturb(&self, disturbance: &Disturbance) {
         let _ = self.orders.send(Order::Write(disturbance.line()));
     }
+
+    /// Makes the node release its files and ports. Either [`Event::Closed`] or its end follows.
+    pub(crate) fn close(&self) {
+        let _ = self.orders.send(Order::Close);
+    }
 }
 
 /// Waits for the child and passes signals on. Only this task reaps it, so no signal can reach a
@@ -171,8 +201,12 @@ async fn attend(
     mut child: Child,
     mut stdin: Option<ChildStdin>,
     mut orders: mpsc::UnboundedReceiver<Order>,
+    on_closed: impl Fn(),
 ) -> io::Result<ExitStatus> {
     let pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
+    let stdout = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+    let mut output = BufReader::new(stdout).lines();
+    let mut close_deadline = None;
     let status = loop {
         tokio::select! {
             // The end first: a signal after it could reach another process with the same id.
@@ -185,6 +219,19 @@ async fn attend(
                     }
                 }
                 Order::Write(line) => write_line(stdin.as_mut(), &line).await,
+                Order::Close => {
+                    close_deadline = Some(Instant::now() + CLOSE_TIMEOUT);
+                    write_line(stdin.as_mut(), CLOSE_LINE).await;
+                }
+            },
+            Ok(Some(line)) = output.next_line() => {
+                if line == CLOSED_LINE && close_deadline.take().is_some() {
+                    on_closed();
+                }
+            }
+            Some(()) = OptionFuture::from(close_deadline.map(sleep_until)) => {
+                close_deadline = None;
+                let _ = child.start_kill();
             }
         }
     };
@@ -197,7 +244,7 @@ async fn attend(
 async fn write_line(stdin: Option<&mut ChildStdin>, line: &str) {
     let Some(stdin) = stdin else { return };
     if let Err(error) = stdin.write_all(format!("{line}\n").as_bytes()).await {
-        tracing::warn!(%error, "cannot send injected faults to a node");
+        tracing::warn!(%error, "cannot write to a node");
     }
 }
 
@@ -209,12 +256,15 @@ async fn keep(stderr: Option<ChildStderr>, log: File) {
     }
 }
 
+fn rotate_log(path: &Path) {
+    if fs::metadata(path).is_ok_and(|m| m.len() > LOG_BYTES) {
+        let _ = fs::rename(path, path.with_extension("log.1"));
+    }
+}
+
 fn open_log(path: &Path) -> Result<File, Error> {
     if let Some(parent) = path.parent() {
         private_dir(parent)?;
-    }
-    if fs::metadata(path).is_ok_and(|m| m.len() > LOG_BYTES) {
-        let _ = fs::rename(path, path.with_extension("log.1"));
     }
     OpenOptions::new()
         .create(true)

@@ -67,6 +67,8 @@ pub enum Request {
     },
     /// Returns the nodes to the snapshot.
     Reset,
+    /// Stops every node at once, but keeps its process for the next start where that is possible.
+    CloseNodes,
     /// The nodes have ended, and their files equal the snapshot.
     MarkSnapshot,
     /// What the supervisor has seen since then.

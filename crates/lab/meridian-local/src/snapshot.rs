@@ -1,7 +1,7 @@
 //! Saves the data of a running local cluster, and returns the cluster to it.
 //!
-//! Both kill the nodes, copy their directories and start them again, while the gateway keeps its
-//! port. The server has no part in this, so a production node cannot be reset.
+//! Both stop the nodes, copy their directories and start them again, while the gateway keeps its
+//! port. The server copies and erases nothing, so a production node cannot be reset.
 
 mod changes;
 
@@ -121,7 +121,7 @@ async fn reset_locked(dir: &DataDir, snapshot: &Path) -> Result<(), Error> {
         return clear_gateway(dir, &cluster).await;
     }
     faults::mend(dir, None).await?;
-    kill_nodes(dir).await?;
+    stop_nodes(dir, &Request::CloseNodes).await?;
     if dir.persistence_marker().exists() {
         let name = snapshot.file_name().unwrap_or_default();
         file::replace_private(&dir.unfinished_reset(), name.as_encoded_bytes())?;
@@ -265,18 +265,16 @@ pub(crate) fn remove(tree: &Path) -> Result<(), Error> {
     }
 }
 
-/// Returns once no node can write any more.
 async fn kill_nodes(dir: &DataDir) -> Result<(), Error> {
     let cluster = Cluster::open(dir)?;
     let nodes: Vec<NodeKey> = cluster.nodes().map(|(key, _)| key).collect();
-    control::request(
-        dir,
-        &Request::Fault {
-            action: Action::Kill,
-            nodes,
-        },
-    )
-    .await?;
+    let action = Action::Kill;
+    stop_nodes(dir, &Request::Fault { action, nodes }).await
+}
+
+/// Returns once no node can write any more.
+async fn stop_nodes(dir: &DataDir, how: &Request) -> Result<(), Error> {
+    control::request(dir, how).await?;
     let deadline = Instant::now() + TIMEOUT;
     while control::report_when(dir, AwaitedState::Lost)
         .await?

@@ -90,7 +90,7 @@ pub struct Supervisor {
     nodes: BTreeMap<NodeKey, Slot>,
     /// Oldest first.
     faults: Vec<faults::ListedFault>,
-    /// Counts processes. A node that comes back under its old name must not be taken for the one
+    /// Counts starts. A node that comes back under its old name must not be taken for the one
     /// that was.
     generations: u64,
     /// The value of `generations` once every node has started from the snapshot. A fault clears it.
@@ -171,6 +171,7 @@ impl Supervisor {
                 generation,
                 status,
             } => self.ended(&node, generation, status),
+            Event::Closed { node, generation } => self.closed(&node, generation),
             Event::Restart { node, generation } => self.restart_due(&node, generation),
             Event::Request(request, answer)
                 if let Some(work) = self.gateway.services_work(&request) =>
@@ -256,6 +257,10 @@ impl Supervisor {
             }
             // `handle` does the waiting.
             Request::AwaitNodes { .. } | Request::Reset => Reply::Done,
+            Request::CloseNodes => {
+                let nodes = Vec::from_iter(self.nodes.keys().cloned());
+                done(nodes.iter().try_for_each(|node| self.close(node)))
+            }
             Request::MarkSnapshot => {
                 let is_clean = self.nodes.values().all(|slot| slot.process.is_none())
                     && self.active_faults().is_empty();
@@ -300,6 +305,7 @@ impl Supervisor {
     fn fault(&mut self, action: Action, node: &NodeKey) -> Result<(), Error> {
         let slot = self.slot(node)?;
         let running = slot.process.as_ref();
+        slot.is_closing &= action == Action::Start;
         if running.is_some() || !matches!(action, Action::Pause | Action::Resume) {
             slot.process_fault = None;
         }
@@ -340,6 +346,29 @@ impl Supervisor {
         Ok(())
     }
 
+    fn close(&mut self, node: &NodeKey) -> Result<(), Error> {
+        let slot = self.slot(node)?;
+        let (Some(process), ProcessState::Running) = (&slot.process, &slot.state) else {
+            return self.fault(Action::Kill, node);
+        };
+        process.close();
+        slot.is_closing = true;
+        slot.state = ProcessState::Killed;
+        Ok(())
+    }
+
+    fn closed(&mut self, node: &NodeKey, generation: u64) {
+        let slot = self.nodes.get_mut(node);
+        let Some(slot) = slot.filter(|it| it.generation == generation && it.is_closing) else {
+            return;
+        };
+        slot.closed = slot.process.take();
+        self.health.gone(node);
+        if slot.start_when_ended {
+            self.start_again(node);
+        }
+    }
+
     fn slot(&mut self, node: &NodeKey) -> Result<&mut Slot, Error> {
         self.nodes
             .get_mut(node)
@@ -359,10 +388,16 @@ impl Supervisor {
             launcher.log_refusal(node, &how)?;
             slot.state = ProcessState::Exited { how };
         } else {
-            slot.process = Some(launcher.spawn(node, &slot.disturbance, generation, events)?);
+            if let Some(process) = &slot.closed {
+                launcher.reopen(node, process)?;
+                slot.process = slot.closed.take();
+            } else {
+                slot.process = Some(launcher.spawn(node, &slot.disturbance, generation, events)?);
+                slot.generation = generation;
+            }
             slot.state = ProcessState::Running;
         }
-        slot.generation = generation;
+        slot.is_closing = false;
         slot.started = Instant::now();
         slot.start_when_ended = false;
         slot.met_full_disk = slot.disturbance.disk_full;
@@ -388,6 +423,7 @@ impl Supervisor {
         // make the new one look ready.
         self.health.gone(node);
         slot.process = None;
+        slot.closed = None;
         if std::mem::take(&mut slot.start_when_ended) {
             return self.start_again(node);
         }
@@ -444,6 +480,7 @@ impl Supervisor {
     async fn stop_all(&mut self, inbox: &mut mpsc::UnboundedReceiver<Event>) {
         for slot in self.nodes.values_mut() {
             slot.disturb(|disturbance| disturbance.disk_delay_ms = None);
+            slot.process = slot.process.take().or(slot.closed.take());
         }
         self.signal_all(Signal::TERM);
         // A frozen process takes the first signal only once it runs on.

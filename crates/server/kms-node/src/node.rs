@@ -56,7 +56,10 @@ use crate::{
         founding::Founding, peer_histories::PeerHistories, readiness::Readiness,
         startup_records::StartupRecords,
     },
-    telemetry::traces::{Exporter, Traces},
+    telemetry::{
+        task_alarms,
+        traces::{Exporter, Traces},
+    },
 };
 
 /// Longest wait for another node to take over the lead before this one stops.
@@ -193,6 +196,7 @@ pub fn run_node(
             Some(_) => disturbances,
             None => Disturbance::none(),
         };
+        task_alarms::clear_all();
         config.check()?;
         config.check_api_is_encrypted()?;
         // Before a key is touched (E5). A local supervisor tests this program once for all of its

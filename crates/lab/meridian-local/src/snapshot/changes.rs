@@ -24,11 +24,11 @@ const REQUESTS_METRIC: &str = "meridian_requests_received_total";
 /// What is known of the time since the snapshot. `None` could not be checked.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Evidence {
-    /// No fault was injected, and every node still serves in its first process.
+    /// No fault was injected, and every node has served since its first start.
     is_undisturbed: Option<bool>,
     /// The audit records, keys and certificates are those of the snapshot.
     has_same_files: Option<bool>,
-    /// For each node, the requests that its process has received.
+    /// For each node, the requests that it has received since then.
     requests: Vec<Option<u64>>,
 }
 

@@ -101,7 +101,8 @@ impl Supervisor {
 
     /// Its end is reported later, and then nobody knows it.
     fn forget_node(&mut self, node: &NodeKey) {
-        if let Some(process) = self.nodes.remove(node).and_then(|slot| slot.process) {
+        let slot = self.nodes.remove(node);
+        if let Some(process) = slot.and_then(|slot| slot.process.or(slot.closed)) {
             process.signal(Signal::KILL);
             process.signal(Signal::CONT);
         }

@@ -17,6 +17,10 @@ pub(super) const RESTART_AFTER: Duration = Duration::from_millis(500);
 /// One node, running or not.
 pub(super) struct Slot {
     pub(super) process: Option<NodeProcess>,
+    /// The process has been told to close its node, and has had no signal since.
+    pub(super) is_closing: bool,
+    /// In the place of `process`: one that has closed its node, and can start it again.
+    pub(super) closed: Option<NodeProcess>,
     pub(super) state: ProcessState,
     pub(super) generation: u64,
     pub(super) started: Instant,
@@ -40,6 +44,8 @@ impl Slot {
     pub(super) fn new() -> Self {
         Self {
             process: None,
+            is_closing: false,
+            closed: None,
             state: ProcessState::Killed,
             generation: 0,
             started: Instant::now(),
@@ -72,7 +78,8 @@ impl Slot {
         let before = self.disturbance.clone();
         change(&mut self.disturbance);
         self.met_full_disk |= self.disturbance.disk_full;
-        if let Some(process) = self.process.as_ref().filter(|_| before != self.disturbance) {
+        let process = self.process.as_ref().or(self.closed.as_ref());
+        if let Some(process) = process.filter(|_| before != self.disturbance) {
             process.disturb(&self.disturbance);
         }
     }

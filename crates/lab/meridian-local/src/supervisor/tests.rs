@@ -154,6 +154,20 @@ async fn stopped_node_hears_sigterm_and_stays_down() {
 }
 
 #[tokio::test]
+async fn a_process_is_kept_only_if_it_says_that_it_has_closed_its_node() {
+    let obedient = "while read -r line; do [ $line = close ] && echo closed; done";
+    for (script, is_kept) in [(obedient, true), (PATIENT, false), ("read -r line", false)] {
+        let rig = rig(script, Restart::Never);
+        let first = rig.node().await.pid;
+        control::ask(&rig.events, Request::CloseNodes).await;
+        rig.fault(Action::Start).await;
+        let node = rig.until(|it| it.process == ProcessState::Running).await;
+        assert_eq!(node.pid == first, is_kept, "{script}");
+        rig.end().await;
+    }
+}
+
+#[tokio::test]
 async fn start_right_after_kill_gives_a_new_process() {
     let rig = rig(PATIENT, Restart::Never);
     let first = rig.node().await.pid.unwrap();

@@ -66,6 +66,12 @@ pub(crate) fn clear(task: &str) {
     failing().remove(task);
 }
 
+/// Forgets the alarms of an earlier node in this process, as a local cluster has after a reset.
+pub(crate) fn clear_all() {
+    failing().clear();
+    NEVER_STARTED.lock().clear();
+}
+
 /// Returns an alarm for each task, and each lookup of a peer, that keeps failing.
 pub(crate) fn current() -> Vec<String> {
     failing()
