@@ -6,9 +6,10 @@ import re
 import signal
 import subprocess
 import sys
+import types
 
 import pytest
-from pytest_meridian import wait_until
+from pytest_meridian import Cluster, wait_until
 
 README = pathlib.Path(__file__).parents[1] / "README.md"
 EXAMPLE = re.search(r"```python\n(.*?)```", README.read_text(), re.DOTALL)[1]
@@ -43,6 +44,15 @@ def nothing_left(tmp_path, monkeypatch):
     yield mine
     assert mine() == []
     assert directories() == set()
+
+
+@pytest.mark.parametrize(("free_bytes", "is_in_memory"), [(64 << 20, False), (8 << 30, True)])
+def test_data_is_in_memory_only_if_there_is_enough_space(free_bytes, is_in_memory, tmp_path, monkeypatch):
+    monkeypatch.delenv("TMPDIR", raising=False)
+    monkeypatch.setattr("pytest_meridian.cluster.MEMORY_DIRECTORY", str(tmp_path))
+    monkeypatch.setattr("shutil.disk_usage", lambda _: types.SimpleNamespace(free=free_bytes))
+    with Cluster(["us-east-1"]) as cluster:
+        assert (pathlib.Path(cluster.data_dir).parent == tmp_path) == is_in_memory
 
 
 def test_the_readme_example_passes(pytester, nothing_left):

@@ -16,7 +16,7 @@ import sysconfig
 import tempfile
 import threading
 from collections.abc import Sequence
-from typing import Any, ClassVar
+from typing import Any
 
 import boto3
 import botocore.loaders
@@ -26,6 +26,7 @@ from botocore.config import Config
 from pytest_meridian import binary
 from pytest_meridian.chaos import Chaos
 from pytest_meridian.roles import assume_new_role
+from pytest_meridian.sessions import CachingLoader
 from pytest_meridian.waiting import wait_until
 
 REGIONS = ("us-east-1", "eu-west-1", "ap-southeast-2")
@@ -34,20 +35,9 @@ KEPT_LINES = 200
 END_TIMEOUT_S = 30
 READY_TIMEOUT_S = 90
 COMMAND_TIMEOUT_S = 300
-
-
-class CachingLoader(botocore.loaders.Loader):
-    """Shares the API models among sessions. Loading them takes longer than most tests."""
-
-    _caches: ClassVar[dict[frozenset[str], dict]] = {}
-
-    @property
-    def _cache(self) -> dict:
-        return self._caches.setdefault(frozenset(self.search_paths), {})
-
-    @_cache.setter
-    def _cache(self, _: dict) -> None:
-        """Ignores the empty cache that the base class assigns."""
+MEMORY_DIRECTORY = "/dev/shm"
+# A container has only 64 MiB there, and a node stops serving when its disk is nearly full.
+MIN_FREE_MEMORY_BYTES = 2 << 30
 
 
 class ClusterError(Exception):
@@ -84,7 +74,7 @@ class Cluster:
         self.drop_in = drop_in or bool(emulator)
         self.has_emulator = bool(services or emulator)
         self.meridian = binary.find(meridian)
-        self.data_dir = tempfile.mkdtemp(prefix="meridian-")
+        self.data_dir = tempfile.mkdtemp(prefix="meridian-", dir=None if keep else _memory_directory())
         self._keep = keep
         self.adds_regions = add_regions
         #: The ids of the faults that a request must have matched when the test ends.
@@ -302,3 +292,11 @@ class Cluster:
 
     def __repr__(self):
         return f"Cluster({', '.join(self.regions)} at {self.endpoint})"
+
+
+def _memory_directory() -> str | None:
+    """A reset waits for two dozen fsyncs per node, and the data of a test need not survive a power cut."""
+    if os.environ.get("TMPDIR"):
+        return None
+    is_usable = os.access(MEMORY_DIRECTORY, os.W_OK) and shutil.disk_usage(MEMORY_DIRECTORY).free > MIN_FREE_MEMORY_BYTES
+    return MEMORY_DIRECTORY if is_usable else None

@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from typing import Any, ClassVar, NoReturn
 
 import boto3
-import botocore.loaders
 import pytest
 
-from pytest_meridian.cluster import CREDENTIALS, CachingLoader, Cluster, ClusterError
+from pytest_meridian.cluster import CREDENTIALS, Cluster, ClusterError
 from pytest_meridian.redirect import SERVICES, Destination, Redirection, cluster_endpoints
+from pytest_meridian.sessions import share_caches
 
 # Nothing can listen on port 0.
 NO_CLUSTER = {f"AWS_ENDPOINT_URL_{service.upper()}": "http://127.0.0.1:0" for service in SERVICES}
@@ -46,7 +46,7 @@ class Scope:
         self._refusals: list[str] = []
         self._patches = pytest.MonkeyPatch()
         self.redirection = Redirection(self._patches, self._refuse)
-        self._patches.setattr(botocore.loaders, "Loader", CachingLoader)
+        share_caches(self._patches)
 
     @classmethod
     @contextlib.contextmanager
