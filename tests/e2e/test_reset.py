@@ -123,7 +123,8 @@ def generate(dice):
 
 
 def starts(cluster):
-    return [path.read_text().count("== start of node") for path in sorted(cluster.data_dir.glob("*/node-*/log/node.log"))]
+    logs = sorted(cluster.data_dir.glob("*/node-*/log/node.log"))
+    return [log.read_text().count("== start of node") for log in logs]
 
 
 def pids(cluster):
