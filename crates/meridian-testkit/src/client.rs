@@ -12,17 +12,14 @@ const SECRET_ACCESS_KEY: &str = "test";
 /// cluster in a static can be shared by tests that each have their runtime. No TLS: traffic stays
 /// on this machine.
 pub(crate) fn config(endpoint: &str, region: &str) -> Builder {
-    let credentials = Credentials::new(
-        ACCESS_KEY_ID,
-        SECRET_ACCESS_KEY,
-        None,
-        None,
-        "meridian-testkit",
-    );
     Config::builder()
         .behavior_version(BehaviorVersion::latest())
         .http_client(aws_smithy_http_client::Builder::new().build_http())
         .endpoint_url(endpoint)
         .region(Region::new(region.to_owned()))
-        .credentials_provider(credentials)
+        .credentials_provider(root_credentials())
+}
+
+pub(crate) fn root_credentials() -> Credentials {
+    Credentials::from_keys(ACCESS_KEY_ID, SECRET_ACCESS_KEY, None)
 }

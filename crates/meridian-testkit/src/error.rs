@@ -67,7 +67,7 @@ pub enum Error {
         /// For how long.
         limit: Duration,
     },
-    /// A call of the KMS API failed.
+    /// A call of the KMS, IAM or STS API failed.
     #[error("{operation}: {why}")]
     Call {
         /// The operation.

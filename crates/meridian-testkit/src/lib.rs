@@ -18,6 +18,7 @@ mod fault;
 mod faults;
 mod keys;
 mod regions;
+mod roles;
 mod source_tree;
 mod status;
 mod supervisor;

@@ -445,6 +445,29 @@ async fn a_partition_holds_shared_changes_until_it_heals() {
 }
 
 #[tokio::test]
+async fn a_client_with_a_policy_may_do_only_that() {
+    let regions = ["us-east-1", "eu-west-1"];
+    let cluster = Cluster::builder().regions(regions).start().await.unwrap();
+    let delay = Duration::from_millis(200);
+    cluster.delay(regions[0], regions[1], delay).await.unwrap();
+    let policy = r#"{"Version": "2012-10-17",
+        "Statement": {"Effect": "Allow", "Action": "kms:ListKeys", "Resource": "*"}}"#;
+    for region in regions {
+        let client = cluster.client_with_policy(region, policy).await.unwrap();
+        client.list_keys().send().await.unwrap();
+        let refusal = format!("{:?}", client.create_key().send().await.unwrap_err());
+        assert!(refusal.contains("AccessDenied") && refusal.contains("assumed-role"));
+    }
+    let refusal = cluster.client_with_policy(regions[0], "{").await;
+    assert!(
+        refusal
+            .unwrap_err()
+            .to_string()
+            .contains("MalformedPolicyDocument")
+    );
+}
+
+#[tokio::test]
 async fn other_programs_find_the_cluster_by_its_environment() {
     let cluster = small().await;
     let env = cluster.env().await.unwrap();
