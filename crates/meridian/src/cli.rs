@@ -385,10 +385,10 @@ fn serve(args: server::ServerArgs) -> Result<(), Failure> {
     let config = server::read_config(&args.config, &args.storage).map_err(Failure::Server)?;
     migrate::refuse_legacy_node(args.node_data_dir.as_ref().unwrap_or(&config.data_dir))?;
     let levels = LogLevels::start(args.log.as_deref(), config.log.as_deref(), args.log_format)?;
-    server::run(&args, config, levels).map_err(Failure::Server)
+    server::run(&args, config, levels, runtime).map_err(Failure::Server)
 }
 
-pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     // tokio wakes its idle blocking threads in turn, so with the default of ten seconds a trickle
     // of work keeps all of them alive. Each then keeps allocator pages for every size it has used.
     const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_secs(1);

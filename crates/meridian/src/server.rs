@@ -31,11 +31,10 @@ use std::{
     num::NonZeroU32,
     path::{Path, PathBuf},
 };
-use tokio::sync::watch;
+use tokio::{runtime::Runtime, sync::watch};
 use zeroize::Zeroizing;
 
 use crate::{
-    cli::runtime,
     data_dir::DataDirArgs,
     disturbances,
     failure::Failure,
@@ -207,8 +206,9 @@ pub fn run(
     args: &ServerArgs,
     config: NodeConfig,
     levels: LogLevels,
+    new_runtime: fn() -> Result<Runtime, Failure>,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let mut runtime = runtime()?;
+    let mut runtime = new_runtime()?;
     let entered = runtime.enter();
     let mut config = complete_config(config, args)?;
     // Unauthenticated clients could use up the usual 1,024 before the port reaches its own limit.
@@ -241,7 +241,7 @@ pub fn run(
         }
         tracing::info!("closed for a reset");
         kms_os::say!("{CLOSED_LINE}");
-        runtime = self::runtime()?;
+        runtime = new_runtime()?;
         if let Some(()) = runtime.block_on(unless(&mut is_closed, false, stop.clone())) {
             break Ok(());
         }
