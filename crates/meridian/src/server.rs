@@ -247,11 +247,10 @@ pub fn run(
         }
         config = complete_config(read_config(&args.config, &args.storage)?, args)?;
     };
+    let is_flushed = logging::flush();
     // A read of standard input that never ends must not keep a stopped node alive.
     runtime.shutdown_background();
-    if !logging::flush()
-        && let Err(error) = &ended
-    {
+    if !is_flushed && let Err(error) = &ended {
         tracing::error!("{}", kms_os::error::explain(error));
         // Printing the error would block, and no service manager would restart the node.
         std::process::exit(1);

@@ -256,8 +256,12 @@ async fn keep(stderr: Option<ChildStderr>, log: File) {
     }
 }
 
+pub(crate) fn is_log_full(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|it| it.len() > LOG_BYTES)
+}
+
 fn rotate_log(path: &Path) {
-    if fs::metadata(path).is_ok_and(|m| m.len() > LOG_BYTES) {
+    if is_log_full(path) {
         let _ = fs::rename(path, path.with_extension("log.1"));
     }
 }

@@ -246,7 +246,9 @@ impl SeedKey {
         if is_new {
             self.complete(&kms, id).await.map_err(failed)?;
         }
-        if is_new && self.is_disabled {
+        // A reset may have enabled it again. A key without material has no such switch.
+        let is_usable = state == "Enabled" || is_new && self.material.is_some();
+        if self.is_disabled && is_usable {
             kms.call("DisableKey", json!({ "KeyId": id }))
                 .await
                 .map_err(failed)?;
@@ -256,11 +258,10 @@ impl SeedKey {
             return Ok(());
         }
         let record = record_path(dir, &region, id);
-        if !is_new {
-            self.apply_edits(&kms, &record, id).await?;
+        if is_new || self.apply_edits(&kms, &record, id, state).await? {
+            private_dir(&dir.aws())?;
+            replace_private(&record, json!(self.digests()).to_string().as_bytes())?;
         }
-        private_dir(&dir.aws())?;
-        replace_private(&record, json!(self.digests()).to_string().as_bytes())?;
         for replica in &self.replicas {
             let request = self.replica_request(id, replica);
             allow_existing(kms.call("ReplicateKey", request).await).map_err(failed)?;
@@ -318,19 +319,38 @@ impl SeedKey {
 
     /// Compares with the entry that created the key, and not with the key: its material cannot be
     /// read, and users may have changed the rest on purpose.
-    async fn apply_edits(&self, kms: &KmsClient, record: &Path, id: &str) -> Result<(), Error> {
+    ///
+    /// Returns `false` if the key may belong to another entry.
+    async fn apply_edits(
+        &self,
+        kms: &KmsClient,
+        record: &Path,
+        id: &str,
+        state: &str,
+    ) -> Result<bool, Error> {
         let recorded: BTreeMap<String, String> = match kms_os::file::read(record) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(damaged(record))?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 kms_os::say_err!(
                     "meridian: key {id} exists already, and may differ from the seed file; {REMEDY}"
                 );
-                return Ok(());
+                return Ok(true);
             }
             Err(error) => return Err(io_error("read", record)(error)),
         };
         let digests = self.digests();
         let is_edited = |field: &&str| recorded.get(*field) != digests.get(field);
+        // An entry without an id finds its key by an alias, which a client may have moved.
+        if is_edited(&"entry")
+            && digests
+                .keys()
+                .any(|field| *field != "entry" && is_edited(field))
+        {
+            kms_os::say_err!(
+                "meridian: the seed file's alias names key {id}, which differs from its entry; {REMEDY}"
+            );
+            return Ok(false);
+        }
         let refused = |field| SeedError::Edited {
             id: id.to_owned(),
             field,
@@ -340,21 +360,17 @@ impl SeedKey {
         if let Some(field) = FIXED_FIELDS.into_iter().chain(shared).find(is_edited) {
             return Err(refused(field).into());
         }
-        let switch = if self.is_disabled {
-            "DisableKey"
-        } else {
-            "EnableKey"
-        };
         let description = self.description.as_deref().unwrap_or_default();
         for (field, operation, input) in [
-            ("Enabled", switch, json!({ "KeyId": id })),
+            ("Enabled", "EnableKey", json!({ "KeyId": id })),
             (
                 "description",
                 "UpdateKeyDescription",
                 json!({ "KeyId": id, "Description": description }),
             ),
         ] {
-            if is_edited(&field) {
+            let is_due = field != "Enabled" || !self.is_disabled && state == "Disabled";
+            if is_edited(&field) && is_due {
                 kms.call(operation, input)
                     .await
                     .map_err(|error| match error.status {
@@ -366,7 +382,7 @@ impl SeedKey {
                     })?;
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     fn digests(&self) -> BTreeMap<&'static str, String> {
@@ -393,6 +409,11 @@ impl SeedKey {
         fields
             .into_iter()
             .chain(flags)
+            .chain(
+                self.id
+                    .is_none()
+                    .then(|| ("entry", json!(self.aliases.first()))),
+            )
             .map(|(field, value)| (field, digest(value)))
             .collect()
     }

@@ -304,8 +304,10 @@ impl Supervisor {
 
     fn fault(&mut self, action: Action, node: &NodeKey) -> Result<(), Error> {
         let slot = self.slot(node)?;
-        let running = slot.process.as_ref();
-        slot.is_closing &= action == Action::Start;
+        // A node that is closing is as good as down.
+        let is_down = slot.is_closing && matches!(action, Action::Pause | Action::Resume);
+        let running = slot.process.as_ref().filter(|_| !is_down);
+        slot.is_closing &= is_down || action == Action::Start;
         if running.is_some() || !matches!(action, Action::Pause | Action::Resume) {
             slot.process_fault = None;
         }
@@ -347,6 +349,10 @@ impl Supervisor {
     }
 
     fn close(&mut self, node: &NodeKey) -> Result<(), Error> {
+        // Only a new process gets a new log.
+        if crate::process::is_log_full(&self.launcher.dir.node_log(node)) {
+            return self.fault(Action::Kill, node);
+        }
         let slot = self.slot(node)?;
         let (Some(process), ProcessState::Running) = (&slot.process, &slot.state) else {
             return self.fault(Action::Kill, node);
@@ -387,6 +393,11 @@ impl Supervisor {
             let how = format!("its port {port} is taken by another program");
             launcher.log_refusal(node, &how)?;
             slot.state = ProcessState::Exited { how };
+            // A new generation cancels earlier timers, and has no use for the closed process.
+            slot.generation = generation;
+            if let Some(process) = slot.closed.take() {
+                process.signal(Signal::KILL);
+            }
         } else {
             if let Some(process) = &slot.closed {
                 launcher.reopen(node, process)?;

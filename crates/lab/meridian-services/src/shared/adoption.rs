@@ -125,10 +125,16 @@ pub(crate) async fn copy_iam(context: &Context, checks_marker: bool) -> Result<(
     }
     let mut state = front.adoption.lock().await;
     if is_lost && state.marker == marker {
-        state.copied.clear();
+        if marker.is_some() {
+            state.copied.clear();
+        }
         // For a symmetric key, moto generates an RSA key too.
         let input = json!({ "Description": keys::STAND_IN, "KeySpec": "ECC_NIST_P256", "KeyUsage": "SIGN_VERIFY" });
-        let created = kms.fetch_json("CreateKey", input).await.optional()?;
+        let created = match kms.fetch_json("CreateKey", input).await {
+            // An emulator may run without its KMS.
+            Err(Error::Emulator(_)) => None,
+            created => Some(created?),
+        };
         state.marker = created.as_ref().map(keys::created_id).transpose()?;
     }
     if !state.copied.contains(&context.account) {
