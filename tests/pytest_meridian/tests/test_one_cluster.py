@@ -151,6 +151,27 @@ def test_a_projects_own_fixtures_reach_the_cluster_or_are_left_alone(pytester, a
     assert aws == [] and list(results.values()) == [None] * 5, results
 
 
+def test_a_fixtures_region_is_kept_and_a_tests_snapshot_is_not(pytester, aws):
+    pytester.makepyfile(
+        """
+        import boto3, pytest
+
+        @pytest.fixture(autouse=True)
+        def region(monkeypatch):
+            monkeypatch.setenv("AWS_DEFAULT_REGION", "us-west-2")
+
+        @pytest.mark.parametrize("turn", range(2))
+        def test_starts_empty_in_its_region(kms_fresh, turn):
+            kms = boto3.client("kms")
+            assert kms.list_keys()["Keys"] == []
+            assert ":us-west-2:" in kms.create_key()["KeyMetadata"]["Arn"]
+            kms_fresh.cluster.snapshot()
+        """
+    )
+    results = failures(pytester)
+    assert aws == [] and list(results.values()) == [None] * 2, results
+
+
 def test_clients_keep_the_address_and_the_identity_that_the_test_gave_them(pytester, aws):
     pytester.makepyfile(
         """
@@ -268,13 +289,26 @@ def test_unittest_covers_a_class_and_fails_only_the_test_whose_fault_has_missed(
             def test_2_has_the_key_of_the_class(self):
                 assert [key["KeyId"] for key in KMS.list_keys()["Keys"]] == [self.key]
 
+        @mock_kms
+        class Base(unittest.TestCase):
+            pass
+
+        class Derived(Base):
+            @classmethod
+            def setUpClass(cls):
+                super().setUpClass()
+                KMS.create_key()
+
+            def test_has_the_key_of_the_class(self):
+                assert len(KMS.list_keys()["Keys"]) == 1
+
         if __name__ == "__main__":
             unittest.main()
         """
     )
-    lines = ["FAIL: test_1_missed*", "*no request matched*", "Ran 4 tests*", "FAILED (failures=1)"]
+    lines = ["FAIL: test_1_missed*", "*no request matched*", "Ran 5 tests*", "FAILED (failures=1)"]
     pytester.runpython(script).stderr.fnmatch_lines(lines)
-    pytester.runpytest_subprocess().assert_outcomes(passed=3, failed=1)
+    pytester.runpytest_subprocess().assert_outcomes(passed=4, failed=1)
     assert aws == []
 
 

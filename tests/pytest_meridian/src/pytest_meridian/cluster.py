@@ -82,6 +82,7 @@ class Cluster:
         self.chaos = Chaos(self)
         self._deferred_regions: tuple[str, ...] = ()
         self._may_lack_regions = False
+        self.snapshots = 0
         #: The credentials of clients that name none.
         self.credentials: dict[str, str] = dict(CREDENTIALS)
         command = [self.meridian, "local", "up", "--json", "--stop-on-stdin-eof", "--data-dir", self.data_dir]
@@ -282,6 +283,7 @@ class Cluster:
             for region in self._deferred_regions:
                 self.client(region, "sts").get_caller_identity()
             self._may_lack_regions = False
+        self.snapshots += arguments[:2] == ("local", "snapshot")
         words = [str(self.meridian), *map(str, arguments), "--data-dir", self.data_dir, "--json"]
         done = subprocess.run(
             words, capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=timeout_s, check=False

@@ -15,6 +15,7 @@ import pytest
 from pytest_meridian.cluster import Cluster
 from pytest_meridian.scope import ClusterKind, Scope
 
+CLASS_METHODS = {"setUpClass", "tearDownClass", "doClassCleanups"}
 DEFAULT_ACCOUNT = "123456789012"
 # Others are added on demand.
 FIRST_REGION, SECOND_REGION = "us-east-1", "us-west-2"
@@ -31,6 +32,9 @@ class ResettableCluster:
         self.holder: FreshKms | None = None
 
     def take(self) -> Cluster:
+        if self._cluster and self._cluster.snapshots > 1:
+            # A test has replaced the empty snapshot with its own.
+            self.close()
         if self._cluster:
             self._cluster.reset()
             return self._cluster
@@ -144,7 +148,15 @@ class MockKms:
                 scope.check()
 
         test.run, test._callTestMethod = run_covered, call_and_check
-        for name in ("setUpClass", "tearDownClass", "doClassCleanups"):
+        inherit = inspect.getattr_static(test, "__init_subclass__")
+
+        def cover_subclass(cls: type, **options: Any) -> None:
+            inherit.__get__(None, cls)(**options)
+            for name in CLASS_METHODS.intersection(vars(cls)):
+                setattr(cls, name, self._in_class_block(vars(cls)[name]))
+
+        test.__init_subclass__ = classmethod(cover_subclass)
+        for name in CLASS_METHODS:
             setattr(test, name, self._in_class_block(inspect.getattr_static(test, name)))
 
     def _in_class_block(self, method: Any) -> Any:

@@ -23,6 +23,7 @@ REMOVED_VARIABLES = (
 )
 # These make an SDK ignore or refuse the cluster's endpoint, and the default profile may set them too.
 DISABLED_SETTINGS = ("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "AWS_USE_FIPS_ENDPOINT", "AWS_USE_DUALSTACK_ENDPOINT")
+REGION_VARIABLES = ("AWS_REGION", "AWS_DEFAULT_REGION")
 MAX_PRINTED_CALLS = 50
 
 
@@ -43,6 +44,8 @@ class Scope:
         #: What `kms_env` yields. It follows a cluster that starts later.
         self.environment: dict[str, str] = {}
         self.holders = 0
+        self._region: dict[str, str] = {}
+        self._seen_regions: dict[str, str | None] = {}
         self._refusals: list[str] = []
         self._patches = pytest.MonkeyPatch()
         self.redirection = Redirection(self._patches, self._refuse)
@@ -92,7 +95,11 @@ class Scope:
 
     def set_environment(self, monkeypatch: pytest.MonkeyPatch) -> None:
         """Leads new clients and child processes to the cluster, or to nothing while there is not exactly one."""
-        variables = self._variables()
+        for name in REGION_VARIABLES:
+            # A project's fixture has chosen its application's Region since the last call.
+            if self.environment and os.environ.get(name) not in (None, self._seen_regions.get(name)):
+                self._region = dict.fromkeys(REGION_VARIABLES, os.environ[name])
+        variables = self._variables() | self._region
         for name, value in self._changes(variables).items():
             if value is None:
                 monkeypatch.delenv(name, raising=False)
@@ -100,6 +107,7 @@ class Scope:
                 monkeypatch.setenv(name, value)
         self.environment.clear()
         self.environment.update(variables)
+        self._seen_regions = {name: os.environ.get(name) for name in REGION_VARIABLES}
         # boto3's default session keeps the credentials and the Region that it has seen first.
         monkeypatch.setattr(boto3, "DEFAULT_SESSION", None)
 
