@@ -178,7 +178,7 @@ impl CallerAccess {
                     may_name_region: contexts.any(|it| match it {
                         TestedOperand::Text(text) => {
                             let mut regions = replay.account.regions.keys();
-                            regions.any(|it| text.contains(it.as_str()))
+                            regions.any(|it| text.to_lowercase().contains(it.as_str()))
                         }
                         other => matches!(other, TestedOperand::Pattern(_)),
                     }),

@@ -7,9 +7,12 @@ use serde_json::{Value, json};
 use std::slice;
 
 use crate::{
-    document::VERSION,
+    document::{VERSION, without_deleted},
     replicas::substitution::{CanonicalForm, CanonicalSet},
 };
+
+/// The version of a policy that names none.
+const OLD_VERSION: &str = "2008-10-17";
 
 pub(crate) fn statements(policy: &Value) -> &[Value] {
     policy.get("Statement").map(as_list).unwrap_or_default()
@@ -30,7 +33,7 @@ pub(crate) fn elements(policy: &Value) -> Vec<Value> {
     // The version determines whether policy variables are expanded.
     let version = policy.get("Version").and_then(Value::as_str);
     statements
-        .chain([json!({"Version": version.unwrap_or("2008-10-17")})])
+        .chain([json!({"Version": version.unwrap_or(OLD_VERSION)})])
         .collect()
 }
 
@@ -69,20 +72,22 @@ pub(crate) fn is_at_most(new: &Value, old: &Value) -> bool {
 
 /// Returns `true` only if the statement `outer` applies wherever `inner` does, with its effect.
 fn applies_within(inner: &Value, outer: &Value) -> bool {
-    inner == outer
-        || parsed(inner)
-            .zip(parsed(outer))
-            .is_some_and(|(inner, outer)| inner.applies_within(&outer))
+    // The version decides whether `${...}` is a variable, and a statement does not have it.
+    let holds_in = |version| {
+        let both = parsed(version, inner).zip(parsed(version, outer));
+        both.is_some_and(|(inner, outer)| inner.applies_within(&outer))
+    };
+    inner == outer || without_deleted(inner).is_none() || holds_in(VERSION) && holds_in(OLD_VERSION)
 }
 
 /// Returns `false` only if no request meets both statements.
 fn may_overlap(one: &Value, other: &Value) -> bool {
-    let both = parsed(one).zip(parsed(other));
+    let both = parsed(VERSION, one).zip(parsed(VERSION, other));
     both.is_none_or(|(one, other)| one.may_overlap(&other))
 }
 
-fn parsed(statement: &Value) -> Option<Policy> {
-    let document = json!({ "Version": VERSION, "Statement": statement });
+fn parsed(version: &str, statement: &Value) -> Option<Policy> {
+    let document = json!({ "Version": version, "Statement": without_deleted(statement)? });
     Policy::parse(PolicyKind::Key, &document.to_string()).ok()
 }
 
@@ -129,6 +134,21 @@ mod tests {
             "Action": ["KMS:verify", "kms:Sign"], "Condition": {"Bool": {"k": ["true"]}},
         }]});
         assert_eq!(elements(&one), elements(&other));
+    }
+
+    #[test]
+    fn a_deleted_principal_is_nobody_and_an_escape_may_be_text() {
+        let policy = |principals: Value, value| {
+            json!({"Statement": {
+                "Effect": "Allow", "Principal": {"AWS": principals}, "Action": "kms:Sign", "Resource": "*",
+                "Condition": {"StringEquals": {"kms:EncryptionContext:a": value}},
+            }})
+        };
+        let role = "arn:aws:iam::111122223333:role/app";
+        let clean = policy(json!(role), "*");
+        let stale = policy(json!([role, "AROAEXAMPLEEXAMPLE123"]), "*");
+        assert!(is_at_most(&clean, &stale) && is_at_most(&stale, &clean));
+        assert!(!is_at_most(&clean, &policy(json!(role), "${*}")));
     }
 
     #[test]

@@ -32,7 +32,13 @@ pub(crate) fn newly_allowed(
 ) -> Option<Vec<AffectedCaller>> {
     let owner: AccountId = key.arn.split(':').nth(4)?.parse().ok()?;
     let contexts = contexts(new, old);
-    let parse = |policy: &Value| Policy::parse(PolicyKind::Key, &policy.to_string()).ok();
+    let parse = |policy: &Value| {
+        let kept = crate::document::statements(policy)
+            .iter()
+            .filter_map(crate::document::without_deleted);
+        let policy = crate::document::with_statements(policy, kept.collect());
+        Policy::parse(PolicyKind::Key, &policy.to_string()).ok()
+    };
     let new = parse(new)?;
     let old = parse(old)?;
     let callers: BTreeMap<_, _> = new
