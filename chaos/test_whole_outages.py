@@ -27,6 +27,7 @@ DEFECTS = {
     "home-secret": ("starts", "service-dependency"),
     "region-at-start": ("serving", "no-failover"),
     "hidden-by-health-check": ("serving", "partial-failover"),
+    "setting-region-at-start": ("serving", "service-dependency"),
     "renewal-at-home": ("permissions", "sts-dependency"),
     "stale-alias": ("return", "alias"),
     "legacy": ("earlier-data", "single-region-key"),
@@ -97,7 +98,7 @@ def test_a_real_outage_breaks_exactly_the_weak_services(binary, tmp_path, kind):
             return [shell.lasting_error_of(get(path), 2 * RTO_S) for path in ("/work", "/all")]
 
         cluster.kill(HOME)
-        time.sleep(max(draw(SEEDS[kind]).cache_s, 8) + 1)
+        time.sleep(max(draw(SEEDS[kind]).cache_s, draw(SEEDS[kind]).setting_cache_s, 8) + 1)
         errors = use()
         for region_returns in (False, True):
             if region_returns:

@@ -69,6 +69,7 @@ WEAK: dict[str, dict[str, list[Any]]] = {
     "home-secret": {"setting": ["secret"], "at_home": ["setting"]},
     "region-at-start": AT_START,
     "hidden-by-health-check": AT_START | {"cache_s": [40], "health_check": ["each-region", "until-success"]},
+    "setting-region-at-start": {"setting": ["parameter", "secret"], "setting_cache_s": [40], **NO_CACHE},
     "renewal-at-home": {"session": ["renewed-at-home"]},
     "stale-alias": {"keys": ["stale-alias"]},
     "legacy": {"keys": ["legacy"]},
@@ -91,6 +92,8 @@ class Design:
     library: str
     keys: str = "replicated"
     health_check: str = "none"
+    # If set, it reads its setting again after this time, in the Region that had it at the start.
+    setting_cache_s: float = 0
     # The resource that exists only in the first Region.
     at_home: str = "nothing"
 
@@ -237,6 +240,7 @@ class Service:
         self.clients: dict[tuple[str, str, object], Any] = {}
         self.session_end: float | None = None
         self.regions, self.avoid_until = REGIONS, 0.0
+        self.setting_read = HOME, 0.0
         self.lock = threading.Lock()
         self.records = Records(self)
         if design.library != "none":
@@ -300,6 +304,7 @@ class Service:
             self.client("ssm", region).get_parameter(Name=NAME)
         else:
             self.client("secretsmanager", region).get_secret_value(SecretId=NAME)
+        self.setting_read = region, time.monotonic()
 
     def put(self, region: str, name: str, blob: bytes) -> None:
         region = self.design.place("store", region)
@@ -328,6 +333,8 @@ class Service:
 
         def job(region: str) -> None:
             self.renew_session(region)
+            if 0 < self.design.setting_cache_s < time.monotonic() - self.setting_read[1]:
+                self.read_setting(self.setting_read[0])
             for name in names:
                 if path == "/work":
                     self.records.write(region, name)

@@ -291,6 +291,7 @@ impl Application {
                     && held.longest_ms() < limit_ms
                     && matches!(held.renewal(rto_ms), Renewal::Open))
             && !has_failed()
+            && self.checks.iter().all(|it| it.error.is_none())
     }
 
     /// Waits, for a limited time, until another probe succeeds. `had_runbook` is set if a command

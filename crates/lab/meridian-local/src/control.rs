@@ -86,7 +86,10 @@ pub async fn request(dir: &DataDir, request: &Request) -> Result<Reply, Error> {
         // No socket, or one that a killed supervisor left behind: nobody listens either way.
         .map_err(|_| ClusterError::NotRunning(dir.root().to_owned()))?;
     let limit = match request {
-        Request::Reset | Request::SaveEmulation | Request::ResetEmulation => SNAPSHOT_TIMEOUT,
+        Request::AwaitReplication
+        | Request::Reset
+        | Request::SaveEmulation
+        | Request::ResetEmulation => SNAPSHOT_TIMEOUT,
         _ => REPLY_TIMEOUT,
     };
     match tokio::time::timeout(limit, exchange(stream, request)).await {

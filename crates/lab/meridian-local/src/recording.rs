@@ -172,12 +172,27 @@ impl Recorder {
         request: &http::Request<bytes::Bytes>,
     ) -> Option<PendingRequest<'_>> {
         self.current().as_ref()?;
+        // What a service does in a role of its own is no work of the user's programs.
+        let is_service = caller
+            .as_ref()
+            .is_some_and(|it| it.ends_with(".amazonaws.com"));
+        if service == "sts" && is_service
+            || request
+                .headers()
+                .contains_key(meridian_services::BACKGROUND_HEADER)
+        {
+            return None;
+        }
         let input: Value = serde_json::from_slice(request.body()).unwrap_or_default();
+        let role = || {
+            let mut form = form_urlencoded::parse(request.body());
+            form.find(|(name, _)| service == "sts" && name == "RoleArn")
+        };
         let target = RequestTarget {
             service: service.to_owned(),
             operation: operation.to_owned(),
             region: region.cloned().or_else(|| GLOBAL_REGION.parse().ok())?,
-            key: named_key(&input),
+            key: named_key(&input).or_else(|| Some(role()?.1.into_owned())),
         };
         self.record(target, region.is_none(), caller, input, request)
     }

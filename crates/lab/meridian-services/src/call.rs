@@ -143,15 +143,18 @@ impl Call {
             .map(str::to_owned)
     }
 
-    /// For a write to a bucket or a table, returns the other Regions that get a copy.
-    pub async fn copied_to(&self) -> Option<BTreeSet<Region>> {
+    /// For a write that has got this response, returns the other Regions that get a copy.
+    pub async fn copied_to(&self, response: &http::HeaderMap) -> Option<BTreeSet<Region>> {
         let name = self.resource()?;
         let regions = match (self.service(), self.operation()) {
             ("s3", "PutObject" | "PostObject" | "CopyObject" | "CompleteMultipartUpload") => {
-                services::s3::replication::destinations(&self.context, &name).await
+                services::s3::replication::destinations(self, &name, response).await
             }
             ("dynamodb", "PutItem" | "UpdateItem" | "BatchWriteItem" | "TransactWriteItems") => {
                 services::dynamodb::replica_regions(&self.context, &name).await
+            }
+            ("ssm", "PutParameter") | ("sqs", "SendMessage" | "SendMessageBatch") => {
+                Ok(BTreeSet::new())
             }
             _ => return None,
         };

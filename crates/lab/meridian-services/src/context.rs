@@ -49,6 +49,10 @@ impl Caller {
         let request = request
             .header("x-meridian-via-service", context.host())
             .header("x-meridian-caller", &self.access_key_id);
+        let request = match self.secret {
+            Some(_) => request.header(crate::BACKGROUND_HEADER, "true"),
+            None => request,
+        };
         match &self.session_token {
             Some(token) => request.header("x-meridian-caller-token", token),
             None => request,

@@ -17,7 +17,7 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     EmulatorUrl,
@@ -36,7 +36,8 @@ use crate::{
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);
 const REPLICATION_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const REPLICATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
-const REPLICATION_WAIT: Duration = Duration::from_secs(20);
+/// Longer than an attempt that a silent Region has left waiting.
+const REPLICATION_WAIT: Duration = CLUSTER_TIMEOUT.saturating_add(Duration::from_secs(10));
 /// Further names are counted as `other`.
 const MAX_COUNTERS: usize = 200;
 const MAX_COUNTER_CHARS: usize = 160;
@@ -166,17 +167,19 @@ impl Front {
         Box::pin(async move {
             let pending = || replication::pending(&self).map_err(|error| error.to_string());
             let wanted = pending()?;
-            let finishing = async {
-                while !pending()?.is_disjoint(&wanted) {
-                    replication::run_pending(self.clone()).await;
-                    sleep(REPLICATION_POLL_INTERVAL).await;
+            let left = || Ok::<_, String>(pending()?.intersection(&wanted).count());
+            let mut progress = (wanted.len(), Instant::now());
+            while let count @ 1.. = left()? {
+                if count < progress.0 {
+                    progress = (count, Instant::now());
+                } else if progress.1.elapsed() > REPLICATION_WAIT {
+                    return Err(format!(
+                        "S3 has replicated none of its {count} pending objects for {REPLICATION_WAIT:?}"
+                    ));
                 }
-                Ok(())
-            };
-            let late = format!("S3 has not replicated its objects within {REPLICATION_WAIT:?}");
-            timeout(REPLICATION_WAIT, finishing)
-                .await
-                .unwrap_or(Err(late))
+                sleep(REPLICATION_POLL_INTERVAL).await;
+            }
+            Ok(())
         })
     }
 

@@ -48,3 +48,6 @@ pub use placeholders::{
 pub use protocol::{error_response, query_error, reject};
 pub use replay::Checkpoint;
 pub use services::{ENDPOINT_VARIABLES, MANAGED_KEYS, service_name};
+
+/// Marks a request that a service sends in a session of its own, as S3 does to replicate.
+pub const BACKGROUND_HEADER: &str = "meridian-background";

@@ -7,6 +7,8 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_PAIRS: usize = 100_000;
+/// The AWS Encryption SDK draws this anew for each message, so also when it fails over.
+const SIGNING_KEY_PAIR: &str = "aws-crypto-public-key=";
 /// Stands for the pairs beyond a limit.
 const UNRECORDED: &str = "";
 /// A pair that fails only for a moment of one loss may be the id of one record.
@@ -46,7 +48,11 @@ impl ContextLog {
         let names = context_names(request);
         let names = format!("{{{}}}", Vec::from_iter(names).join(", "));
         let mut is_cut = request.is_context_cut;
-        for pair in request.context.iter().chain([&names]) {
+        let lasting = request
+            .context
+            .iter()
+            .filter(|it| !it.starts_with(SIGNING_KEY_PAIR));
+        for pair in lasting.chain([&names]) {
             if pairs.len() >= MAX_PAIRS && !pairs.contains_key(pair) {
                 is_cut = true;
                 continue;

@@ -1,7 +1,8 @@
 //! Decides whether an outage has outlasted the application's caches and sessions. Pure.
 
 use kms_failover::outage::{
-    CacheState, KeyJob, KeyTraffic, RegionLoss, RequestSource, UserRequest, loss_at,
+    CacheState, KeyJob, KeyTraffic, RegionLoss, RequestSource, TrafficKind, UserRequest,
+    is_essential, loss_at,
 };
 use meridian_local::{key_use::uses_key, recording::SHORT_SESSION_MS};
 
@@ -143,7 +144,19 @@ impl<'a> HeldOutage<'a> {
             let probe = probes.get(
                 probes.partition_point(|it| it.to_ms.saturating_add(evidence.max_delay_ms) < at_ms),
             );
-            (uses_key(&request.target.operation) && !is_in_check(at_ms)).then(|| KeyTraffic {
+            let kind = match (request.is_by_service, is_in_check(at_ms)) {
+                _ if request.target.reads_setting() => TrafficKind::Setting,
+                _ if request.target.is_emulated() && is_essential(&request.target) => {
+                    TrafficKind::Resource
+                }
+                _ if !uses_key(&request.target.operation) => return None,
+                (true, true) => return None,
+                (true, false) => TrafficKind::ByService,
+                (false, true) => TrafficKind::ForCheck,
+                (false, false) => TrafficKind::Own,
+            };
+            Some(KeyTraffic {
+                kind,
                 job: KeyJob {
                     operation: request.target.operation.clone(),
                     key: request.key_name().to_owned(),
@@ -165,11 +178,11 @@ impl<'a> HeldOutage<'a> {
             })
         };
         let calm_ms = evidence.losses.first().map_or(0, |it| it.from_ms);
-        // The program cannot cache the key of a secret or a bucket.
-        let before = self
-            .uses()
-            .filter(|it| it.at_ms < calm_ms && it.has_succeeded() && !it.is_by_service);
-        let failed = self.uses().filter(|it| {
+        let own = evidence.requests.of(RequestSource::Application);
+        let before = own
+            .clone()
+            .filter(|it| it.at_ms < calm_ms && it.has_succeeded());
+        let failed = own.filter(|it| {
             it.has_failed() && loss.contains(it.at_ms) && loss.lost.contains(&it.target.region)
         });
         let during = failed.chain(

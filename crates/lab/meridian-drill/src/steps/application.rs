@@ -76,6 +76,17 @@ impl Context<'_> {
         if restarts {
             self.restart_app(&RestartApp { within: None }).await?;
         }
+        self.check_application(since_ms).await;
+        if restarts || has_check {
+            self.update_faults(self.observer.now_ms()).await?;
+            self.follow_failover().await?;
+            self.prolong_faults().await?;
+        }
+        Ok(())
+    }
+
+    /// Runs the check, in a fault that began at `since_ms`.
+    async fn check_application(&mut self, since_ms: u64) {
         let may_prolong = self.may_prolong();
         if let Some(application) = &mut self.application {
             let rto = self.targets.app_rto;
@@ -86,12 +97,6 @@ impl Context<'_> {
                 .map_or(0, |it| since_ms + it.as_ms());
             application.check(rto, deadline_ms).await;
         }
-        if restarts || has_check {
-            self.update_faults(self.observer.now_ms()).await?;
-            self.follow_failover().await?;
-            self.prolong_faults().await?;
-        }
-        Ok(())
     }
 
     fn is_in_loss(&self) -> bool {
@@ -111,14 +116,18 @@ impl Context<'_> {
 
     /// Keeps a Region away until the application has had to use another.
     async fn hold_outage(&mut self) -> Result<(), Error> {
-        let why = "the outage continues, to outlast the application's caches and session";
-        if !self.has_fixed_timing
-            && self
-                .wait_while(Application::needs_longer_outage, why)
-                .await?
-        {
-            self.prolong_faults().await?;
+        let windows = self.faults.windows();
+        let is_needed = |it: &Application| it.needs_longer_outage(windows, self.targets.app_rto);
+        if self.has_fixed_timing || !self.application.as_ref().is_some_and(is_needed) {
+            return Ok(());
         }
+        // Some of its keys may be needed only for the check.
+        let since_ms = windows.iter().map(|it| it.from_ms).max();
+        self.check_application(since_ms.unwrap_or(0)).await;
+        let why = "the outage continues, to outlast the application's caches and session";
+        self.wait_while(Application::needs_longer_outage, why)
+            .await?;
+        self.prolong_faults().await?;
         Ok(())
     }
 

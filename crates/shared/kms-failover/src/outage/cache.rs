@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-/// One kind of cryptographic request.
+/// One kind of request whose result a program may cache.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyJob {
     pub operation: String,
@@ -13,10 +13,26 @@ pub struct KeyJob {
     pub context: Vec<String>,
 }
 
-/// Equal cryptographic requests of the program, which no check has caused.
+/// What a request shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TrafficKind {
+    /// A cryptographic request of the program.
+    Own,
+    /// The same during the check. It can repeat a job, but does not show that the program serves.
+    ForCheck,
+    /// A service such as S3 has sent it, so the program has no cache of its result.
+    ByService,
+    /// The read of a secret or a parameter, which the program may keep for good.
+    Setting,
+    /// Another request to a bucket, a table or a queue. Its client may fail at STS, unseen.
+    Resource,
+}
+
+/// Equal requests of the program.
 #[derive(Debug, Clone)]
 pub struct KeyTraffic<'a> {
     pub job: KeyJob,
+    pub kind: TrafficKind,
     /// Equal for operations that can replace each other.
     pub purpose: &'a str,
     /// In an outage, those to a lost Region have failed, and the others have succeeded.
@@ -45,7 +61,12 @@ impl CacheState {
     /// Compares the requests before the first outage with those during one, in which `probes`
     /// probes have succeeded.
     pub fn of(before: &[KeyTraffic<'_>], during: &[KeyTraffic<'_>], probes: u64) -> Self {
-        let served = Vec::from_iter(during.iter().filter(|it| !it.is_to_lost_region));
+        let shows_serving = |kind| matches!(kind, TrafficKind::Own | TrafficKind::ByService);
+        let served = Vec::from_iter(
+            during
+                .iter()
+                .filter(|it| !it.is_to_lost_region && shows_serving(it.kind)),
+        );
         if served.is_empty() {
             return Self::Unreached;
         }
@@ -57,7 +78,8 @@ impl CacheState {
         let is_one_time = |job: &KeyJob| {
             let mut same = before.iter().filter(|it| it.job == *job);
             let makes_token = matches!(job.operation.as_str(), "Sign" | "GenerateMac");
-            is_for_probes && !job.makes_data_key() && !makes_token && same.all(|it| it.is_at_start)
+            let is_excusable = is_for_probes && !job.makes_data_key() && !makes_token;
+            same.all(|it| it.kind == TrafficKind::Setting || is_excusable && it.is_at_start)
         };
         let open = unrepeated(before, during);
         match open.iter().find(|job| !is_one_time(job)) {
@@ -96,13 +118,22 @@ fn is_refill(served: &[&KeyTraffic<'_>], routine: &BTreeSet<&KeyJob>) -> bool {
 fn unrepeated<'a>(before: &'a [KeyTraffic<'_>], during: &[KeyTraffic<'_>]) -> Vec<&'a KeyJob> {
     let [at_home, routine] = [true, false].map(|is_lost| jobs(before, is_lost));
     let [failed, served] = [true, false].map(|is_lost| jobs(during, is_lost));
+    let is_cacheable = |it: &&KeyTraffic<'_>| it.kind != TrafficKind::ByService;
     let stayed = before
         .iter()
+        .filter(is_cacheable)
         .filter(|it| !routine.contains(&it.job) && !served.contains(&it.job));
     let new = during
         .iter()
+        .filter(is_cacheable)
         .filter(|it| !it.is_to_lost_region && !at_home.contains(&it.job));
     let mut open = purposes(stayed);
+    // A single request may only have looked up or created its resource.
+    open.retain(|(job, _)| {
+        let mut same = before.iter().filter(|it| it.job == **job);
+        let later = same.clone().filter(|it| !it.is_at_start);
+        same.any(|it| it.kind != TrafficKind::Resource) || later.map(|it| it.count).sum::<u64>() > 1
+    });
     let mut successors = purposes(new);
     // Each successor stands for one job. A job that has failed is the likeliest.
     open.sort_by_key(|(job, _)| !failed.contains(job));
@@ -138,12 +169,22 @@ mod tests {
     const PROBES: u64 = 70;
 
     /// Reads words such as `Decrypt:KEY:CONTEXT@home`. A `!` marks a request during a probe, and
-    /// a `^` one at the start.
+    /// a `^` one at the start. `?`, `~`, `=` and `+` mark the kinds after `Own`.
     fn traffic(words: &str) -> Vec<KeyTraffic<'_>> {
         let one = |word: &str| {
-            let (name, region) = word.trim_start_matches(['!', '^']).split_once('@').unwrap();
+            let (name, region) = word
+                .trim_start_matches(['!', '^', '?', '~', '=', '+'])
+                .split_once('@')
+                .unwrap();
             KeyTraffic {
                 job: job(name),
+                kind: match word.chars().next() {
+                    Some('?') => TrafficKind::ForCheck,
+                    Some('~') => TrafficKind::ByService,
+                    Some('=') => TrafficKind::Setting,
+                    Some('+') => TrafficKind::Resource,
+                    _ => TrafficKind::Own,
+                },
                 purpose: if name.starts_with("Decrypt") {
                     "D"
                 } else {
@@ -216,6 +257,46 @@ mod tests {
         for (before, during, probes, expected) in [
             ("Decrypt:a@home", "Decrypt:a@home", 0, Unreached),
             ("Sign:a@home", "!Sign:a@spare", 2, Outlasted),
+            ("?Decrypt:a@home", "?Decrypt:a@spare", 0, Unreached),
+            (
+                "?Decrypt:a@home",
+                "!Sign:a@spare",
+                2,
+                Unrepeated(job("Decrypt:a")),
+            ),
+            (
+                "?Decrypt:a@home",
+                "!Sign:a@spare ?Decrypt:a@spare",
+                2,
+                Outlasted,
+            ),
+            ("=GetParameter:a@home", "!Sign:a@spare", 2, Moved),
+            (
+                "=GetParameter:a@home",
+                "!Sign:a@spare =GetParameter:a@spare",
+                2,
+                Outlasted,
+            ),
+            ("+PutItem:a@home", "!Sign:a@spare", 2, Outlasted),
+            (
+                "+PutItem:a@home +PutItem:a@home",
+                "!Sign:a@spare +PutItem:b@spare",
+                2,
+                Outlasted,
+            ),
+            (
+                "+PutItem:a@home +PutItem:a@home +PutItem:b@home",
+                "!Sign:a@spare +PutItem:b@spare",
+                2,
+                Unrepeated(job("PutItem:a")),
+            ),
+            ("~Decrypt:s@home", "!Sign:a@spare", 2, Outlasted),
+            (
+                "GenerateDataKey:a@home",
+                "GenerateDataKey:a@home ~GenerateDataKey:s:arn@spare",
+                0,
+                Unrepeated(job("GenerateDataKey:a")),
+            ),
             ("^Decrypt:a@home Sign:a@home", "!Sign:a@spare", 2, Moved),
             ("Decrypt:a@spare", "Decrypt:a@spare", PROBES, Outlasted),
             ("Decrypt:a@home", "!Decrypt:b@spare", PROBES, Outlasted),

@@ -13,7 +13,7 @@ pub struct RequestTarget {
     /// The Region that it needs.
     pub region: Region,
     /// The key as the request names it, or else that of its ciphertext. For an emulated service,
-    /// the bucket, table or other resource.
+    /// the bucket, table or other resource, and for STS the role.
     pub key: Option<String>,
 }
 
@@ -26,6 +26,11 @@ impl RequestTarget {
     /// Whether both name one bucket, table or key, in one Region.
     pub fn has_same_resource(&self, other: &Self) -> bool {
         (&self.service, &self.region, &self.key) == (&other.service, &other.region, &other.key)
+    }
+
+    /// Whether it reads a secret or a parameter.
+    pub fn reads_setting(&self) -> bool {
+        matches!(self.service.as_str(), "secretsmanager" | "ssm") && returns_data(self)
     }
 
     /// Whether it asks STS for credentials.
@@ -107,6 +112,14 @@ pub fn is_essential(target: &RequestTarget) -> bool {
 
 /// Whether an emulated service responds with stored data.
 pub fn returns_data(target: &RequestTarget) -> bool {
-    let reads = ["Get", "BatchGet", "TransactGet", "Query", "Scan", "Execute"];
+    let reads = [
+        "Get",
+        "BatchGet",
+        "TransactGet",
+        "Query",
+        "Scan",
+        "Execute",
+        "Receive",
+    ];
     reads.iter().any(|it| target.operation.starts_with(it))
 }

@@ -186,8 +186,15 @@ impl<'a> OutageHistory<'a> {
         telling: &[RegionLoss],
     ) -> BTreeMap<&'a RequestTarget, UnmetRequest> {
         let succeeded = self.requests.of(source).filter(|it| it.has_succeeded());
+        // One role's session does not stand in for another's.
+        let role = |it: &'a UserRequest| {
+            it.target
+                .key
+                .as_ref()
+                .filter(|_| it.target.begins_session())
+        };
         let ever_served =
-            BTreeSet::from_iter(succeeded.map(|it| (it.purpose(), &it.target.region)));
+            BTreeSet::from_iter(succeeded.map(|it| (it.purpose(), role(it), &it.target.region)));
         let mut served_keys: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for request in telling.iter().flat_map(|it| self.served_in(source, it)) {
             served_keys
@@ -208,7 +215,7 @@ impl<'a> OutageHistory<'a> {
                 let was_served = loss
                     .survivors
                     .iter()
-                    .any(|it| ever_served.contains(&(purpose, it)));
+                    .any(|it| ever_served.contains(&(purpose, role(request), it)));
                 // A program may try one key after another, or fail over in a healthy second.
                 let is_harmless = match request.has_failed() {
                     true => loss_at(telling, request.at_ms).is_none() && was_served,
@@ -226,7 +233,7 @@ impl<'a> OutageHistory<'a> {
             let mut needed = BTreeSet::from_iter(requests.iter().map(|it| it.key_name()));
             // KMS often fails first, so that a bucket which does fail over sees no failure.
             let usual = self.requests.of(source).filter(|it| {
-                it.target.is_emulated()
+                (it.target.is_emulated() || it.target.begins_session())
                     && it.purpose() == purpose
                     && self.losses.first().is_some_and(|loss| {
                         it.at_ms < loss.from_ms && loss.lost.contains(&it.target.region)

@@ -701,6 +701,24 @@ fn a_session_must_be_renewed_in_a_survivor_before_the_drill_restarts_the_service
 }
 
 #[test]
+fn a_role_that_stays_at_home_does_not_hide_behind_one_that_fails_over() {
+    let mut run = Simulation::run(correct());
+    let during_ms = run.faults[0].from_ms + 10;
+    for (role, expected) in [("main", Shown), ("uploader", NotChecked)] {
+        for (role, region, at_ms, result) in [
+            (role, HOME, 2_000, RequestResult::Succeeded),
+            (role, HOME, during_ms, unavailable()),
+            ("main", SPARE, during_ms, RequestResult::Succeeded),
+        ] {
+            let mut sent = request("sts:AssumeRole", region, result);
+            (sent.at_ms, sent.target.key) = (at_ms, Some(role.into()));
+            run.evidence.add(sent);
+        }
+        assert_eq!(state(&run.judge(true, &[]), Claim::Permissions), expected);
+    }
+}
+
+#[test]
 fn meridians_own_administrator_shows_no_permissions() {
     let mut run = Simulation::run(correct());
     run.evidence.identities.arns = ["arn:aws:iam::0:user/meridian".to_owned()].into();
@@ -836,6 +854,34 @@ fn a_bucket_that_does_not_replicate_back_refutes_the_return_unless_the_service_r
         assert_eq!(state(&judgement, Claim::Return), expected);
         let causes = Vec::from_iter(judgement.findings.iter().map(|it| it.cause));
         assert_eq!(causes == ["one-way-replication"], expected == Refuted);
+    }
+}
+
+#[test]
+fn a_survivors_queue_puts_the_return_in_doubt_if_its_consumer_has_left_it() {
+    for (polls, expected) in [
+        (&[][..], Shown),
+        (&[false], NotChecked),
+        (&[false, true], Shown),
+    ] {
+        let mut run = Simulation::run(correct());
+        let during_ms = run.faults[0].from_ms + 10;
+        let sent = [
+            ("sqs:SendMessage", SPARE, during_ms),
+            ("sqs:SendMessage", HOME, run.now_ms),
+        ];
+        let at_ms = |is_later: &bool| if *is_later { run.now_ms } else { during_ms };
+        let polls = polls
+            .iter()
+            .map(|it| ("sqs:ReceiveMessage", SPARE, at_ms(it)));
+        for (operation, region, at_ms) in Vec::from_iter(sent.into_iter().chain(polls)) {
+            run.evidence.add(RecordedRequest {
+                at_ms,
+                copied_to: operation.contains("Send").then(BTreeSet::new),
+                ..request(operation, region, RequestResult::Succeeded)
+            });
+        }
+        assert_eq!(state(&run.judge(true, &[]), Claim::Return), expected);
     }
 }
 
@@ -1138,6 +1184,14 @@ fn a_job_with_other_names_or_without_a_timeout_leaves_the_writes_unchecked() {
     // Each entry is a fault, a time in it, a Region and a pair.
     for (requests, expected) in [
         (&[(0, 0, HOME, "id=1"), (0, 1, SPARE, "id=2")][..], Shown),
+        (
+            &[
+                (0, 0, HOME, "aws-crypto-public-key=1"),
+                (0, 3_000, HOME, "aws-crypto-public-key=1"),
+                (0, 3_001, SPARE, "aws-crypto-public-key=2"),
+            ],
+            Shown,
+        ),
         (
             &[
                 (0, 0, SPARE, "id=0"),

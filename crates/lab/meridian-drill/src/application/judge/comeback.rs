@@ -198,7 +198,13 @@ impl Comeback<'_> {
         let left = self.evidence.stranded_writes.iter().filter_map(|write| {
             let resource = BTreeSet::from_iter(write.key.clone());
             let seen = NotReplicated(write.clone().into(), self.lost.clone());
-            (!self.run.accepts(&resource)).then(|| LeftBehind {
+            // Only a queue's own consumer can leave messages behind, and it may have had them all.
+            let is_queue = write.service == "sqs";
+            let mut own = self
+                .requests()
+                .filter(|it| it.target.has_same_resource(write));
+            let is_at_risk = !is_queue || own.any(|it| returns_data(&it.target));
+            (is_at_risk && !self.run.accepts(&resource)).then(|| LeftBehind {
                 finding: CauseFound::new(FailureCause::OneWayReplication, seen.clone())
                     .about(resource),
                 seen,
@@ -209,7 +215,7 @@ impl Comeback<'_> {
                 is_read: later
                     .clone()
                     .any(|it| it.target.has_same_resource(write) && returns_data(&it.target)),
-                is_usual: earlier.clone().any(|it| it.target.has_same_resource(write)),
+                is_usual: is_queue || earlier.clone().any(|it| it.target.has_same_resource(write)),
             })
         });
         left.collect()

@@ -11,6 +11,7 @@ use crate::{
     application::log::{ApplicationLog, CommandRun},
     definition::Claim,
     stalls::Overrun,
+    timeline::FaultWindow,
 };
 
 impl RecordedRun<'_> {
@@ -70,9 +71,11 @@ impl Judgement {
             why: why.clone(),
             is_shortened: run.is_shortened,
         };
-        let faults = checks.len();
+        let is_checked =
+            |fault: &&FaultWindow| checks.iter().any(|it| fault.is_active_at(it.from_ms));
+        let faults = run.faults.iter().filter(is_checked).count();
         let (verdict, statement) = match failed {
-            None if faults == 0 => return self.doubt(Claim::EarlierData, CheckNotRun),
+            None if checks.is_empty() => return self.doubt(Claim::EarlierData, CheckNotRun),
             None => (Passed, CheckSucceeded { faults }),
             Some((check, why))
                 if check.failures == 1 && run.is_excused(check.from_ms, check.to_ms) =>
@@ -120,7 +123,18 @@ impl Judgement {
                     }));
                 }
                 let has_data = !evidence.history.keys_at_risk(loss).is_empty();
-                if found.is_empty() && has_data && !has_read {
+                let is_dependency = |it: &CauseFound| {
+                    matches!(
+                        it.cause,
+                        FailureCause::StsDependency | FailureCause::ServiceDependency
+                    )
+                };
+                // Its read may have failed before it came to KMS.
+                if found.is_empty()
+                    && has_data
+                    && !has_read
+                    && !self.findings.iter().any(is_dependency)
+                {
                     found.push(CauseFound::new(
                         FailureCause::ReadsOnlyAtHome,
                         CheckReadNothing,

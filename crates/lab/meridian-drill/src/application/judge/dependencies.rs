@@ -62,7 +62,10 @@ impl Judgement {
         {
             let seen = RenewalFailed(request.target.clone().into());
             self.object(Claim::Permissions, Failed, &seen);
-            self.add_cause(FailureCause::StsDependency, seen);
+            self.add_finding(
+                CauseFound::new(FailureCause::StsDependency, seen)
+                    .about(request.target.key.clone()),
+            );
         }
     }
 

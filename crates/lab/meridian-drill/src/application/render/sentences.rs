@@ -459,6 +459,7 @@ fn describe(target: &RequestTarget) -> String {
         Some(name) if target.is_emulated() => {
             format!("{service}:{operation} of {name} in {region}")
         }
+        Some(role) if target.begins_session() => format!("sts:{operation} in {region} for {role}"),
         Some(key) => format!("{operation} with {key} in {region}"),
         None => format!("{service}:{operation} in {region}"),
     }

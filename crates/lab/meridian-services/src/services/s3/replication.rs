@@ -182,6 +182,13 @@ async fn enqueue(
             )
             .await?;
     }
+    // Behind a backlog, as during an outage, the wait would only slow the writer down.
+    let jobs = context.store().list::<Job>(JOBS)?;
+    let is_late =
+        |job: &Job| Duration::from_millis(now().millis_since(job.created_at)) > WRITER_WAIT;
+    if jobs.first().is_some_and(|(_, job)| is_late(job)) {
+        return Ok(());
+    }
     match tokio::time::timeout(
         WRITER_WAIT,
         tokio::spawn(run_pending(context.front.clone())),
@@ -235,17 +242,37 @@ fn select_rules<'a>(
     selected
 }
 
-/// Returns the Regions of the buckets to which a rule replicates this one.
-pub(crate) async fn destinations(context: &Context, name: &str) -> Result<BTreeSet<Region>> {
+/// Returns the Regions of the buckets that get a copy of the object that `call` has written.
+pub(crate) async fn destinations(
+    call: &Call,
+    name: &str,
+    response: &HeaderMap,
+) -> Result<BTreeSet<Region>> {
+    let context = &call.context;
+    let object = Location::of(call);
+    let version = response.text(VERSION).unwrap_or_default();
     let mut regions = BTreeSet::new();
     let Some(document) = Bucket::stored(context, name)?.and_then(|it| it.replication) else {
         return Ok(regions);
     };
-    for rule in Element::parse(document.as_bytes())?.find_all("Rule") {
-        let name = rule.text("Destination/Bucket").rsplit(':').next();
-        let bucket = Bucket::load(context, name.unwrap_or_default()).await?;
-        let enabled = bucket.filter(|_| rule.text("Status") == "Enabled");
-        regions.extend(enabled.map(|it| it.region));
+    let configuration = Element::parse(document.as_bytes())?;
+    // A rule may skip the object for its name, its tags or its encryption. A form's URL names none.
+    let is_copied = |destination| {
+        let status =
+            context
+                .store()
+                .get::<String>(&status_record(&object, version, destination))?;
+        Ok::<_, Error>(object.key.is_empty() || status.is_some_and(|it| it != "FAILED"))
+    };
+    for rule in configuration.find_all("Rule") {
+        let name = rule
+            .text("Destination/Bucket")
+            .rsplit(':')
+            .next()
+            .unwrap_or_default();
+        if rule.text("Status") == "Enabled" && is_copied(name)? {
+            regions.extend(Bucket::load(context, name).await?.map(|it| it.region));
+        }
     }
     Ok(regions)
 }
