@@ -22,6 +22,8 @@ from harness.real_outage import RTO_S, START_LIMIT_S, Shell, end
 DEFECTS = {
     "home-bucket": ("serving", "service-dependency"),
     "one-way-bucket": ("return", "one-way-replication"),
+    "denied-replication": ("return", "failed-replication"),
+    "secret-store": ("return", "one-way-replication"),
     "home-table": ("serving", "service-dependency"),
     "home-parameter": ("starts", "service-dependency"),
     "home-secret": ("starts", "service-dependency"),

@@ -64,6 +64,8 @@ CORRECT: dict[str, dict[str, list[Any]]] = {
 WEAK: dict[str, dict[str, list[Any]]] = {
     "home-bucket": {"store": ["bucket"], "at_home": ["store"]},
     "one-way-bucket": {"store": ["bucket"], "region_choice": ["each-request"], "at_home": ["replication"]},
+    "denied-replication": {"store": ["bucket"], "region_choice": ["each-request"], "at_home": ["replica-key"]},
+    "secret-store": {"store": ["secrets"], "region_choice": ["each-request"]},
     "home-table": {"store": ["table"], "at_home": ["store"]},
     "home-parameter": {"setting": ["parameter"], "at_home": ["setting"]},
     "home-secret": {"setting": ["secret"], "at_home": ["setting"]},
@@ -171,7 +173,13 @@ def create_buckets(design: Design, session: Any) -> None:
     for region in REGIONS:
         session.client("s3", region).put_bucket_versioning(Bucket=region, VersioningConfiguration={"Status": "Enabled"})
     for region, other in [REGIONS] if design.at_home == "replication" else [REGIONS, REGIONS[::-1]]:
-        rule = {"Status": "Enabled", "Prefix": "", "Destination": {"Bucket": f"arn:aws:s3:::{other}"}}
+        rule: dict[str, Any] = {"Status": "Enabled", "Prefix": "", "Destination": {"Bucket": f"arn:aws:s3:::{other}"}}
+        if design.at_home == "replica-key":
+            key = session.client("kms", other).describe_key(KeyId=ALIAS)["KeyMetadata"]["Arn"]
+            # The way back names a key that does not exist.
+            key = key if region == HOME else f"{key[:-4]}0000"
+            rule["Destination"]["EncryptionConfiguration"] = {"ReplicaKmsKeyID": key}
+            rule["SourceSelectionCriteria"] = {"SseKmsEncryptedObjects": {"Status": "Enabled"}}
         configuration = {"Role": role, "Rules": [rule]}
         session.client("s3", region).put_bucket_replication(Bucket=region, ReplicationConfiguration=configuration)
 
@@ -309,7 +317,13 @@ class Service:
     def put(self, region: str, name: str, blob: bytes) -> None:
         region = self.design.place("store", region)
         if self.design.store == "bucket":
-            self.client("s3", region).put_object(Bucket=region, Key=name, Body=blob)
+            has_key = self.design.at_home == "replica-key"
+            encryption = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": ALIAS} if has_key else {}
+            self.client("s3", region).put_object(Bucket=region, Key=name, Body=blob, **encryption)
+        elif self.design.store == "secrets":
+            # Only the setup's record gets a replica.
+            replicas = {"AddReplicaRegions": [{"Region": SPARE}]} if name == "old" else {}
+            self.client("secretsmanager", region).create_secret(Name=name, SecretString=blob.hex(), **replicas)
         elif self.design.store == "table":
             self.client("dynamodb", region).put_item(TableName=TABLE, Item={"name": {"S": name}, "blob": {"B": blob}})
         else:
@@ -319,6 +333,8 @@ class Service:
         region = self.design.place("store", region)
         if self.design.store == "bucket":
             return bytes(self.client("s3", region).get_object(Bucket=region, Key=name)["Body"].read())
+        if self.design.store == "secrets":
+            return bytes.fromhex(self.client("secretsmanager", region).get_secret_value(SecretId=name)["SecretString"])
         if self.design.store == "table":
             item = self.client("dynamodb", region).get_item(TableName=TABLE, Key={"name": {"S": name}})["Item"]
             return bytes(item["blob"]["B"])

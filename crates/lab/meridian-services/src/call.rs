@@ -58,6 +58,8 @@ pub struct Call {
     /// Empty if the body is streamed.
     pub(crate) body: Bytes,
     stream: Mutex<Option<Body>>,
+    /// The buckets to which S3 replicates what the request has written.
+    pub(crate) replica_buckets: Mutex<Vec<String>>,
 }
 
 impl Front {
@@ -84,6 +86,7 @@ impl Front {
             form: Form::default(),
             body: Bytes::new(),
             stream: Mutex::new(Some(body)),
+            replica_buckets: Mutex::default(),
         };
         Box::pin(async move {
             let prepared = call.prepare().await;
@@ -143,15 +146,18 @@ impl Call {
             .map(str::to_owned)
     }
 
-    /// For a write that has got this response, returns the other Regions that get a copy.
-    pub async fn copied_to(&self, response: &http::HeaderMap) -> Option<BTreeSet<Region>> {
+    /// For a write that has succeeded, returns the other Regions that get a copy.
+    pub async fn copied_to(&self) -> Option<BTreeSet<Region>> {
         let name = self.resource()?;
         let regions = match (self.service(), self.operation()) {
             ("s3", "PutObject" | "PostObject" | "CopyObject" | "CompleteMultipartUpload") => {
-                services::s3::replication::destinations(self, &name, response).await
+                services::s3::replication::destinations(self).await
             }
             ("dynamodb", "PutItem" | "UpdateItem" | "BatchWriteItem" | "TransactWriteItems") => {
                 services::dynamodb::replica_regions(&self.context, &name).await
+            }
+            ("secretsmanager", "CreateSecret" | "PutSecretValue" | "UpdateSecret") => {
+                services::secrets_manager::replica_regions(&self.context, &name).await
             }
             ("ssm", "PutParameter") | ("sqs", "SendMessage" | "SendMessageBatch") => {
                 Ok(BTreeSet::new())

@@ -8,7 +8,7 @@ mod logs;
 mod rds;
 mod route53;
 pub(crate) mod s3;
-mod secrets_manager;
+pub(crate) mod secrets_manager;
 pub(crate) mod sqs;
 mod ssm;
 

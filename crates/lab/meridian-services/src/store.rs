@@ -69,6 +69,16 @@ impl Store {
             .collect()
     }
 
+    /// Returns the first record that [`Self::list`] would.
+    pub(crate) fn first<T: DeserializeOwned>(&self, prefix: &str) -> Result<Option<T>> {
+        let records = self.records.lock();
+        let first = records.range(prefix.to_owned()..).next();
+        let first = first.filter(|(name, _)| name.starts_with(prefix));
+        first
+            .map(|(_, record)| T::deserialize(record).map_err(Error::internal))
+            .transpose()
+    }
+
     /// Stores a record. `None` removes it.
     pub(crate) async fn put(&self, name: &str, record: &impl Serialize) -> Result<()> {
         let _writer = self.writer.lock().await;

@@ -46,6 +46,11 @@ pub struct GatewayEvidence {
     /// Its writes during a loss that no lost Region gets a copy of, one for each bucket or table.
     #[serde(default)]
     pub(super) stranded_writes: Vec<RequestTarget>,
+    /// S3's failures to replicate, by destination and reason, and whether a Region had been lost.
+    #[serde(default)]
+    pub(super) failed_replications: BTreeMap<String, bool>,
+    #[serde(skip)]
+    replication_counts: Option<BTreeMap<String, u64>>,
     /// Whether its settings name the global STS endpoint.
     pub(super) has_global_sts: bool,
     /// Why its check may be independent of what it reads at its start.
@@ -106,6 +111,22 @@ impl GatewayEvidence {
                 from_ms,
                 to_ms: u64::MAX,
             });
+        }
+    }
+
+    /// Notes the cluster's counts of failed replications, once none is pending.
+    pub fn note_replication(&mut self, counts: BTreeMap<String, u64>) {
+        let earlier = self.replication_counts.replace(counts.clone());
+        // A shared cluster may have had failures before the drill.
+        let Some(earlier) = earlier.or_else(|| (!self.is_shared).then(BTreeMap::new)) else {
+            return;
+        };
+        for (failure, count) in counts {
+            if earlier.get(&failure) != Some(&count) {
+                self.failed_replications
+                    .entry(failure)
+                    .or_insert(!self.losses.is_empty());
+            }
         }
     }
 

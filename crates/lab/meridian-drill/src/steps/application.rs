@@ -167,6 +167,16 @@ impl Context<'_> {
                 self.findings.checks.extend([check]);
             }
             control::request(dir, &Request::ClearServiceCaches).await?;
+            if let Some((collector, services)) = self
+                .collector
+                .as_ref()
+                .zip(control::report(dir).await?.services)
+            {
+                collector
+                    .evidence
+                    .lock()
+                    .note_replication(services.replication_failures);
+            }
         }
         Ok(())
     }

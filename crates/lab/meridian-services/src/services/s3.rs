@@ -214,7 +214,7 @@ async fn write(call: &Call, bucket: &Bucket, location: &Location) -> Reply {
         context.store().put(&name, &encryption).await?;
     } else {
         replication::object_written(
-            context,
+            call,
             bucket,
             location,
             response.headers(),
@@ -345,7 +345,7 @@ async fn complete_upload(call: &Call, bucket: &Bucket, location: &Location) -> R
         context.store().remove(&name).await?;
     }
     replication::object_written(
-        context,
+        call,
         bucket,
         location,
         response.headers(),

@@ -2,14 +2,15 @@
 
 mod other_account;
 
+use kms_types::Region;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Call,
     call::{Reply, reply},
-    context::{Context, arn_account, arn_region, replica_arn},
+    context::{Context, arn_account, arn_region, parse_region, replica_arn},
     error::{Error, KeyProblem, KmsError, Result, ResultExt},
     json::JsonExt,
     kms::DataKey,
@@ -366,6 +367,12 @@ async fn update_replicas(context: &Context, arn: &str, version: &str) -> Result<
         set_replica(context, arn, &region, replica).await?;
     }
     Ok(())
+}
+
+/// Returns the Regions in which the secret has a replica.
+pub(crate) async fn replica_regions(context: &Context, id: &str) -> Result<BTreeSet<Region>> {
+    let replicas = load(context, describe(context, id).await?.text("ARN"))?.replicas;
+    replicas.keys().map(|name| parse_region(name)).collect()
 }
 
 async fn remove_replicas(call: &Call, input: &Value) -> Reply {

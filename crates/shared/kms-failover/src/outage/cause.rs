@@ -22,6 +22,7 @@ pub enum FailureCause {
     IamDependency,
     ServiceDependency,
     OneWayReplication,
+    FailedReplication,
     Promotion,
     Crash,
     FailedRequests,
@@ -86,6 +87,7 @@ impl FailureCause {
             Self::IamDependency => "iam-dependency",
             Self::ServiceDependency => "service-dependency",
             Self::OneWayReplication => "one-way-replication",
+            Self::FailedReplication => "failed-replication",
             Self::Promotion => "promotion",
             Self::Crash => "crash",
             Self::FailedRequests | Self::RefusedRequests => "failed-requests",
@@ -127,8 +129,12 @@ impl FailureCause {
                 "Keep a replica or a copy of that resource in a second Region, and fail over to it."
             }
             Self::OneWayReplication => {
-                "Replicate the bucket in both directions or use a global table, or read from both \
-                 Regions after the return."
+                "Replicate what it writes in both directions, as a global table does, or read from \
+                 both Regions after the return."
+            }
+            Self::FailedReplication => {
+                "Let the replication role decrypt with the source's key, and encrypt with a usable \
+                 key of the destination."
             }
             Self::Promotion => {
                 "Use the replicas as they are. On AWS, only the primary's Region can hand it over."

@@ -1,6 +1,6 @@
 //! Judges the application's data without a lost Region.
 
-use kms_failover::outage::RequestSource;
+use kms_failover::outage::{FailureCause, RequestSource};
 use meridian_local::call_fault::key_name;
 use meridian_report::Verdict::{Failed, Inconclusive, Passed};
 
@@ -32,6 +32,18 @@ impl Judgement {
             self.judge_ciphertexts(run, evidence, &report);
             self.judge_setup_data(run, evidence, &report);
             self.judge_signatures(run, &report);
+        }
+        for (failure, is_after_loss) in &evidence.failed_replications {
+            let claim = if *is_after_loss {
+                Claim::Return
+            } else {
+                Claim::EarlierData
+            };
+            let seen = ReplicationFailed(failure.clone());
+            self.object(claim, Failed, &seen);
+            self.add_finding(
+                CauseFound::new(FailureCause::FailedReplication, seen).about([failure]),
+            );
         }
         self.judge_data_target(run, evidence);
         for name in &run.plan.accept_unreadable {

@@ -228,6 +228,8 @@ pub(crate) enum Statement {
     OutageWritesUnchecked(Regions),
     OutageWritesUnreadable(Regions, Obstacle),
     NotReplicated(Box<RequestTarget>, Regions),
+    /// The destination and the reason.
+    ReplicationFailed(String),
     NeedsRestartAtHome(Box<Self>),
     ServedAfterReturn {
         was_restarted: bool,

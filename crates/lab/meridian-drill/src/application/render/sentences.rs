@@ -193,8 +193,9 @@ pub(super) fn sentence(statement: &Statement) -> String {
             held_ms,
             unrepeated,
         } => format!(
-            "It served from a cache: for {}, {} in a surviving Region; raise --hold, or --waive \
+            "It served from a cache{}: for {}, {} in a surviving Region; raise --hold, or --waive \
              serving if it needs that only at its start",
+            when(unrepeated.is_some(), ", or a job has stopped"),
             time(*held_ms),
             unrepeated
                 .as_ref()
@@ -328,6 +329,7 @@ pub(super) fn sentence(statement: &Statement) -> String {
         NoReturn => {
             "The Region did not return; add a step that brings it back, or --waive return".into()
         }
+        ReplicationFailed(failure) => format!("S3 could not replicate an object to {failure}"),
         NotServing => "it did not serve".into(),
         OutageWritesUnchecked(lost) => format!(
             "Some of what it wrote during the outage could not be checked in {}; let your --check \

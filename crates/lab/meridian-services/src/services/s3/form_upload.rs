@@ -83,14 +83,8 @@ pub(super) async fn post(call: &Call, bucket: &Bucket, location: &Location) -> R
         if bucket.replication.is_some()
             && let Some(headers) = location.head(&context.in_account(bucket.owner)).await?
         {
-            replication::object_written(
-                &context,
-                bucket,
-                &location,
-                &headers,
-                encryption.is_some(),
-            )
-            .await?;
+            replication::object_written(call, bucket, &location, &headers, encryption.is_some())
+                .await?;
         }
     }
     Ok(response)

@@ -55,7 +55,7 @@ enum Change {
 }
 
 pub(super) async fn object_written(
-    context: &Context,
+    call: &Call,
     bucket: &Bucket,
     location: &Location,
     response: &HeaderMap,
@@ -69,7 +69,7 @@ pub(super) async fn object_written(
         ..location.clone()
     };
     enqueue(
-        context,
+        call,
         bucket,
         source,
         if is_kms {
@@ -116,7 +116,7 @@ pub(super) async fn delete(call: &Call, bucket: &Bucket, location: &Location) ->
                     .remove_all(&status_record(&object, version, ""))
                     .await?
             }
-            None => enqueue(&call.context, bucket, object, Change::DeleteMarker).await?,
+            None => enqueue(call, bucket, object, Change::DeleteMarker).await?,
         }
     }
     Ok(response.map(full))
@@ -141,15 +141,11 @@ pub(super) fn show_status(
     }
 }
 
-async fn enqueue(
-    context: &Context,
-    bucket: &Bucket,
-    source: Location,
-    change: Change,
-) -> Result<()> {
+async fn enqueue(call: &Call, bucket: &Bucket, source: Location, change: Change) -> Result<()> {
     let Some(document) = &bucket.replication else {
         return Ok(());
     };
+    let context = &call.context;
     let configuration = Element::parse(document.as_bytes())?;
     let mut tags = Form::default();
     if change != Change::DeleteMarker {
@@ -174,6 +170,7 @@ async fn enqueue(
             created_at: now(),
         };
         job.set_status(&context.front, "PENDING").await?;
+        call.replica_buckets.lock().push(destination.to_owned());
         context
             .store()
             .put(
@@ -183,10 +180,10 @@ async fn enqueue(
             .await?;
     }
     // Behind a backlog, as during an outage, the wait would only slow the writer down.
-    let jobs = context.store().list::<Job>(JOBS)?;
-    let is_late =
-        |job: &Job| Duration::from_millis(now().millis_since(job.created_at)) > WRITER_WAIT;
-    if jobs.first().is_some_and(|(_, job)| is_late(job)) {
+    let oldest = context.store().first::<Job>(JOBS)?;
+    if oldest
+        .is_some_and(|it| Duration::from_millis(now().millis_since(it.created_at)) > WRITER_WAIT)
+    {
         return Ok(());
     }
     match tokio::time::timeout(
@@ -243,36 +240,15 @@ fn select_rules<'a>(
 }
 
 /// Returns the Regions of the buckets that get a copy of the object that `call` has written.
-pub(crate) async fn destinations(
-    call: &Call,
-    name: &str,
-    response: &HeaderMap,
-) -> Result<BTreeSet<Region>> {
-    let context = &call.context;
-    let object = Location::of(call);
-    let version = response.text(VERSION).unwrap_or_default();
+pub(crate) async fn destinations(call: &Call) -> Result<BTreeSet<Region>> {
+    let names = call.replica_buckets.lock().clone();
     let mut regions = BTreeSet::new();
-    let Some(document) = Bucket::stored(context, name)?.and_then(|it| it.replication) else {
-        return Ok(regions);
-    };
-    let configuration = Element::parse(document.as_bytes())?;
-    // A rule may skip the object for its name, its tags or its encryption. A form's URL names none.
-    let is_copied = |destination| {
-        let status =
-            context
-                .store()
-                .get::<String>(&status_record(&object, version, destination))?;
-        Ok::<_, Error>(object.key.is_empty() || status.is_some_and(|it| it != "FAILED"))
-    };
-    for rule in configuration.find_all("Rule") {
-        let name = rule
-            .text("Destination/Bucket")
-            .rsplit(':')
-            .next()
-            .unwrap_or_default();
-        if rule.text("Status") == "Enabled" && is_copied(name)? {
-            regions.extend(Bucket::load(context, name).await?.map(|it| it.region));
-        }
+    for name in names {
+        regions.extend(
+            Bucket::load(&call.context, &name)
+                .await?
+                .map(|it| it.region),
+        );
     }
     Ok(regions)
 }
