@@ -206,6 +206,33 @@ def test_an_edit_of_a_seed_file_is_obeyed_or_refused(binary, tmp_path):
         cluster.end()
 
 
+def test_a_moved_alias_edits_no_other_key_and_a_reset_does_not_hide_an_edit(binary, tmp_path):
+    cluster, seed = Cluster(tmp_path / "data", regions=(HOME,), nodes=1), tmp_path / "seed.toml"
+    seed.write_text("".join(f'[[key]]\naliases = ["alias/{it}"]\ndescription = "{it}"\n' for it in ("old", "new")))
+
+    def describe(alias):
+        return kms(cluster).describe_key(KeyId=f"alias/{alias}")["KeyMetadata"]
+
+    def start():
+        cluster.down()
+        cluster.up("--seed", seed)
+
+    try:
+        cluster.up("--seed", seed)
+        kms(cluster).update_alias(AliasName="alias/old", TargetKeyId=describe("new")["KeyId"])
+        cluster.local("snapshot")
+        start()
+        assert describe("old")["Description"] == "new"
+        seed.write_text(seed.read_text().replace('description = "new"', 'description = "edited"'))
+        start()
+        cluster.local("reset", "--confirm", "data")
+        assert describe("new")["Description"] == "new"
+        start()
+        assert describe("new")["Description"] == "edited"
+    finally:
+        cluster.end()
+
+
 def test_programs_without_an_endpoint_find_the_cluster_by_the_names_of_aws(reached, monkeypatch):
     from urllib3.util import connection
 

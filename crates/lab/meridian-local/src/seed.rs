@@ -246,9 +246,8 @@ impl SeedKey {
         if is_new {
             self.complete(&kms, id).await.map_err(failed)?;
         }
-        // A reset may have enabled it again. A key without material has no such switch.
-        let is_usable = state == "Enabled" || is_new && self.material.is_some();
-        if self.is_disabled && is_usable {
+        // A key without material has no such switch.
+        if is_new && self.is_disabled && (state == "Enabled" || self.material.is_some()) {
             kms.call("DisableKey", json!({ "KeyId": id }))
                 .await
                 .map_err(failed)?;
@@ -360,16 +359,20 @@ impl SeedKey {
         if let Some(field) = FIXED_FIELDS.into_iter().chain(shared).find(is_edited) {
             return Err(refused(field).into());
         }
+        let (switch, opposite) = match self.is_disabled {
+            true => ("DisableKey", "Enabled"),
+            false => ("EnableKey", "Disabled"),
+        };
         let description = self.description.as_deref().unwrap_or_default();
         for (field, operation, input) in [
-            ("Enabled", "EnableKey", json!({ "KeyId": id })),
+            ("Enabled", switch, json!({ "KeyId": id })),
             (
                 "description",
                 "UpdateKeyDescription",
                 json!({ "KeyId": id, "Description": description }),
             ),
         ] {
-            let is_due = field != "Enabled" || !self.is_disabled && state == "Disabled";
+            let is_due = field != "Enabled" || state == opposite;
             if is_edited(&field) && is_due {
                 kms.call(operation, input)
                     .await
@@ -460,6 +463,24 @@ impl SeedKey {
         }
         request
     }
+}
+
+/// Copies the records of the applied entries, which belong to the keys of a snapshot.
+pub(crate) fn copy_records(from: &DataDir, to: &DataDir) -> Result<(), Error> {
+    let entries = std::fs::read_dir(from.aws())
+        .into_iter()
+        .flatten()
+        .flatten();
+    for entry in entries.filter(|it| it.file_name().to_string_lossy().starts_with("seed-")) {
+        let record = kms_os::file::read(&entry.path()).map_err(io_error("read", &entry.path()))?;
+        let copy = to.aws().join(entry.file_name());
+        // A reset seldom has to wait for this write.
+        if kms_os::file::read(&copy).ok().as_ref() != Some(&record) {
+            private_dir(&to.aws())?;
+            replace_private(&copy, &record)?;
+        }
+    }
+    Ok(())
 }
 
 fn record_path(dir: &DataDir, region: &Region, id: &str) -> PathBuf {

@@ -245,6 +245,7 @@ fn copy_regions(cluster: &Cluster, from: &DataDir, to: &DataDir) -> Result<(), E
             &skipped,
         )?;
     }
+    crate::seed::copy_records(from, to)?;
     // Until they are on the disk, these copies cannot stand in for the only ones.
     if [from, to].iter().any(|it| it.persistence_marker().exists()) {
         let copies = cluster
