@@ -3,6 +3,7 @@
 import contextlib
 import json
 import random
+import sys
 
 import pytest
 import urllib3
@@ -154,7 +155,8 @@ def test_no_generated_test_leaves_a_trace_and_only_one_with_effects_costs_a_rest
         is_inert = INERT.keys() >= set(steps)
         assert {now == then for now, then in zip(starts(subject.cluster), before, strict=True)} == {is_inert}, steps
         has_reused_a_process |= not is_inert and bool(first_pids & pids(subject.cluster))
-    assert has_reused_a_process
+    # Without /proc, a node cannot tell that its files are closed, and exits.
+    assert has_reused_a_process == (sys.platform == "linux")
 
 
 def test_the_reset_of_an_emulator_also_undoes_what_went_past_the_gateway(binary, tmp_path):

@@ -52,6 +52,8 @@ const START_MARK: &str = "== start of node ";
 pub struct NodeProcess {
     /// Its process id.
     pub pid: u32,
+    /// Whether its arguments have a fault, which a second start would bring back.
+    pub(crate) began_disturbed: bool,
     orders: mpsc::UnboundedSender<Order>,
 }
 
@@ -117,7 +119,11 @@ impl Launcher {
                 status,
             });
         });
-        Ok(NodeProcess { pid, orders })
+        Ok(NodeProcess {
+            pid,
+            began_disturbed: *disturbance != Disturbance::default(),
+            orders,
+        })
     }
 
     /// Starts `node` again in the process that has closed it.

@@ -354,7 +354,8 @@ impl Supervisor {
             return self.fault(Action::Kill, node);
         }
         let slot = self.slot(node)?;
-        let (Some(process), ProcessState::Running) = (&slot.process, &slot.state) else {
+        let process = slot.process.as_ref().filter(|it| !it.began_disturbed);
+        let (Some(process), ProcessState::Running) = (process, &slot.state) else {
             return self.fault(Action::Kill, node);
         };
         process.close();

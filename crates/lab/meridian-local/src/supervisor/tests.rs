@@ -154,6 +154,15 @@ async fn stopped_node_hears_sigterm_and_stays_down() {
 }
 
 #[tokio::test]
+async fn a_node_that_is_closing_cannot_be_resumed() {
+    let rig = rig(PATIENT, Restart::Never);
+    control::ask(&rig.events, Request::CloseNodes).await;
+    let reply = rig.fault(Action::Resume).await;
+    assert!(matches!(reply, Reply::Refused { .. }), "{reply:?}");
+    rig.end().await;
+}
+
+#[tokio::test]
 async fn a_process_is_kept_only_if_it_says_that_it_has_closed_its_node() {
     let obedient = "while read -r line; do [ $line = close ] && echo closed; done";
     for (script, is_kept) in [(obedient, true), (PATIENT, false), ("read -r line", false)] {
