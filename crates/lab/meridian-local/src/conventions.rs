@@ -12,4 +12,5 @@ mod variables;
 pub(crate) use hooks::{Hook, HookRunner, HookStage, find_hooks, find_old_hooks, skipped_scripts};
 pub(crate) use plan::{EmulationPlan, INIT_DIR, LOCAL_KMS_VOLUME, OLD_HOOK_DIR};
 pub(crate) use status::{EmulatorStatus, plain_response};
+pub(crate) use storage::unwritable_volume;
 pub(crate) use summary::describe_ports;

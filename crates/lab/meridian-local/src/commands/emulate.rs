@@ -10,7 +10,7 @@ use kms_os::{
 use kms_types::{AccountId, Region};
 use meridian_runner::Environment;
 use meridian_services::{Leniency, Placeholders};
-use rustix::fs::{StatVfsMountFlags, statvfs};
+use rustix::fs::{StatVfsMountFlags, access, statvfs};
 use std::{
     env,
     net::{IpAddr, SocketAddr},
@@ -24,7 +24,7 @@ use crate::{
     control_api::{self, Access},
     conventions::{
         EmulationPlan, EmulatorStatus, Hook, HookRunner, HookStage, INIT_DIR, LOCAL_KMS_VOLUME,
-        describe_ports, find_hooks, find_old_hooks, skipped_scripts,
+        describe_ports, find_hooks, find_old_hooks, skipped_scripts, unwritable_volume,
     },
     credentials::{ACCESS_KEY_ID, SECRET_ACCESS_KEY},
     emulator::keep_through_resets,
@@ -96,6 +96,11 @@ pub(super) async fn run(args: &EmulateArgs) -> Result<(), Error> {
         || statvfs(volume).is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::RDONLY));
     if args.drop_in_remote && is_mounted(volume) && !is_read_only() {
         plan.use_local_kms_volume(Path::try_exists, is_in_use, has_files(volume))?;
+        if plan.persistence.as_deref() == Some(volume)
+            && access(volume, rustix::fs::Access::WRITE_OK).is_err()
+        {
+            return Err(unwritable_volume(volume).into());
+        }
     }
     if args.init_dir.is_some() && found.is_empty() {
         plan.warnings

@@ -78,6 +78,14 @@ pub(super) fn without_foreign_keys(
     }
 }
 
+pub(crate) fn unwritable_volume(directory: &Path) -> SpecError {
+    refusal(
+        "KMS_DATA_PATH",
+        directory,
+        "this user cannot write to the mount",
+    )
+}
+
 pub(super) fn refusal(name: &'static str, directory: &Path, why: &str) -> SpecError {
     let shown = directory.display();
     SpecError::Variable {

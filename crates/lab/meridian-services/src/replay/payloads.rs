@@ -14,7 +14,7 @@ const MEMBERS: [(&str, &str); 9] = [
         "Attributes ExclusiveStartKey ExpressionAttributeNames ExpressionAttributeValues Item \
          Items Key Keys LastEvaluatedKey NewImage OldImage Responses S SS Statement",
     ),
-    ("events", "Detail"),
+    ("events", "Detail Resources"),
     ("lambda", "S3Key"),
     ("logs", "filterPattern message"),
     (
