@@ -8,15 +8,14 @@ use aws_sigv4::{
     http_request::{SignableBody, SignableRequest, SigningSettings, sign},
     sign::v4::SigningParams,
 };
+use http::Request;
+use http_body_util::BodyExt;
+use hyper_util::{client::legacy::Client as HttpClient, rt::TokioExecutor};
 use serde_json::json;
 use std::{
     error::Error as StdError,
     hash::{BuildHasher, RandomState},
     time::{Duration, SystemTime},
-};
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
 };
 
 use crate::{client, cluster::Cluster, error::Error, wait::wait_until};
@@ -113,7 +112,7 @@ impl QueryResponse {
     }
 }
 
-/// Returns the body of a successful response. In HTTP/1.0, it ends with the connection.
+/// Returns the body of a successful response.
 #[expect(clippy::disallowed_methods, reason = "a signature needs the real time")]
 async fn post(
     endpoint: &str,
@@ -129,26 +128,22 @@ async fn post(
         .name(service)
         .time(SystemTime::now())
         .settings(SigningSettings::default());
-    let host = endpoint.trim_start_matches("http://");
-    let length = body.len().to_string();
-    let headers = [
-        ("host", host),
-        ("content-type", "application/x-www-form-urlencoded"),
-        ("content-length", &length),
-    ];
+    let headers = [("content-type", "application/x-www-form-urlencoded")];
     let payload = SignableBody::Bytes(body.as_bytes());
     let request = SignableRequest::new("POST", endpoint, headers.into_iter(), payload)?;
     let (signed, _) = sign(request, &signer.build()?.into())?.into_parts();
-    let lines = headers.into_iter().chain(signed.headers());
-    let head = String::from_iter(lines.flat_map(|(name, value)| [name, ": ", value, "\r\n"]));
-    let request = format!("POST / HTTP/1.0\r\n{head}\r\n{body}");
-    let mut stream = TcpStream::connect(host).await?;
-    stream.write_all(request.as_bytes()).await?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await?;
-    let (head, body) = response.split_once("\r\n\r\n").ok_or("no response")?;
-    match head.split(' ').nth(1) {
-        Some("200") => Ok(body.to_owned()),
-        _ => Err(body.into()),
+    let mut request = Request::post(endpoint);
+    for (name, value) in headers.into_iter().chain(signed.headers()) {
+        request = request.header(name, value);
+    }
+    let client = HttpClient::builder(TokioExecutor::new()).build_http();
+    let (head, body) = client
+        .request(request.body(body.to_owned())?)
+        .await?
+        .into_parts();
+    let body = String::from_utf8(body.collect().await?.to_bytes().into())?;
+    match head.status.is_success() {
+        true => Ok(body),
+        false => Err(body.into()),
     }
 }
