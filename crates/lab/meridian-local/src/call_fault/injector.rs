@@ -6,6 +6,7 @@ use kms_types::{Entropy, Region};
 use parking_lot::{Mutex, MutexGuard};
 use std::{
     future::Future,
+    mem,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
@@ -57,6 +58,12 @@ impl Entry {
             self.meter.end_at(limit);
         }
         self.fault.times != Some(0) && self.meter.lasted().is_none()
+    }
+
+    /// Whether the fault fires on the next request that it selects, regardless of time and chance.
+    fn is_certain(&self) -> bool {
+        let fault = &self.fault;
+        fault.share_ppm == Share::ALL.ppm && fault.skip.is_none() && fault.flap_ms.is_none()
     }
 
     fn staleness(&self) -> Option<Staleness> {
@@ -173,10 +180,13 @@ impl CallFaults {
             return None;
         }
         let mut entries = self.entries();
-        // Collected, so that the faults behind the one that fires count the request too.
+        // Collected, so that the count of matches does not depend on which fault happens to fire.
+        // A fault behind one that is certain to fire has no chance, and so no match.
+        let mut is_hidden = false;
         let matching: Vec<&mut Entry> = entries
             .iter_mut()
             .filter(|entry| entry.staleness().is_none() && entry.fault.calls.has(asked))
+            .take_while(|entry| !mem::replace(&mut is_hidden, entry.is_certain()))
             .inspect(|entry| entry.meter.count_match())
             .filter(|entry| entry.fault.is_on(entry.meter.age()))
             .collect();
@@ -331,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_matches_a_fault_that_lets_it_pass_or_is_behind_another() {
+    fn a_request_matches_a_fault_that_lets_it_pass_but_not_one_that_is_hidden() {
         let faults = CallFaults::default();
         let plain = fault(Outcome::Disconnect, None, None);
         let meters = [(0, None), (Share::ALL.ppm, Some(5))]
@@ -350,7 +360,7 @@ mod tests {
         let meters = Vec::from_iter(meters);
         assert!(meets(&faults, "Encrypt") && !meets(&faults, "Decrypt"));
         let counts = Vec::from_iter(meters.iter().map(|meter| (meter.matches(), meter.hits())));
-        assert_eq!(counts, [(1, 0), (1, 0), (1, 1), (1, 0)]);
+        assert_eq!(counts, [(1, 0), (1, 0), (1, 1), (0, 0)]);
     }
 
     #[test]
