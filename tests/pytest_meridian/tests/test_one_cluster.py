@@ -1,5 +1,6 @@
 """A test has one cluster, and none of its requests goes elsewhere."""
 
+import ast
 import os
 import pathlib
 import socketserver
@@ -18,6 +19,7 @@ AIOBOTOCORE = (
     "aiosignal==1.4.0 attrs==26.2.0 frozenlist==1.8.0 idna==3.22 multidict==7.3.0 propcache==0.5.4 "
     "typing_extensions==4.16.0 wrapt==2.5.2 yarl==1.25.1"
 )
+CLOCKS = "freezegun==1.5.5 time-machine==3.6.0"
 
 
 @pytest.fixture
@@ -37,7 +39,9 @@ def aws(monkeypatch, tmp_path):
         (tmp_path / "config").write_text(f"[profile work]\nregion = eu-west-1\nendpoint_url = {url}\n{keys}\n")
         for name in [name for name in os.environ if name.upper().startswith("AWS_") or name.upper().endswith("_PROXY")]:
             monkeypatch.delenv(name)
-        variables = dict.fromkeys(["STAND_IN", "AWS_ENDPOINT_URL_KMS", "HTTP_PROXY", "HTTPS_PROXY"], url)
+        variables = dict.fromkeys(["AWS_ENDPOINT_URL_KMS", "HTTP_PROXY", "HTTPS_PROXY"], url)
+        # No variable of AWS has this spelling, so a client that uses it has made a choice.
+        variables |= {"STAND_IN": url.replace("127.0.0.1", "localhost"), "HOME": tmp_path}
         variables |= {"AWS_CONFIG_FILE": tmp_path / "config", "AWS_SHARED_CREDENTIALS_FILE": os.devnull}
         variables |= {"AWS_PROFILE": "work", "AWS_SESSION_TOKEN": "real", "AWS_EC2_METADATA_DISABLED": "true"}
         variables |= {"AWS_CREDENTIAL_EXPIRATION": "2001-01-01T00:00:00Z"}
@@ -378,6 +382,7 @@ def test_aiobotocore_is_redirected(pytester, aiobotocore, aws, monkeypatch):
                         async with get_session().create_client("kms") as late:
                             for client in (early, late):
                                 await client.create_key()
+                        assert (await early.generate_presigned_url("list_keys")).startswith(kms.cluster.endpoint)
                         assert len(kms.client().list_keys()["Keys"]) == 2
             asyncio.run(run())
         """
@@ -447,3 +452,83 @@ def test_a_fault_that_no_request_matches_fails_its_test(pytester, aws):
     result.assert_outcomes(passed=3, failed=3)
     result.stdout.fnmatch_lines(["*no request matched*Decrypt*may_miss*", "fault 1: KMSInternal*", "*ListKeys*200*"])
     assert result.stdout.str().count("::test_missed") == 3
+
+
+def run_inner(pytester, name):
+    """Runs a file whose tests pass, or fail with the text of their docstring."""
+    source = (pathlib.Path(__file__).parent / name).read_text()
+    pytester.makepyfile(source)
+    results = failures(pytester, "--meridian-regions=us-east-1,eu-west-1")
+    tests = [node for node in ast.parse(source).body if getattr(node, "name", "").startswith("test_")]
+    expected = {test.name: ast.get_docstring(test) for test in tests}
+    assert {name.partition("[")[0] for name in results} == set(expected)
+    wrong = {
+        name: failure
+        for name, failure in results.items()
+        if ((text := expected[name.partition("[")[0]]) and text not in (failure or "")) or (failure and not text)
+    }
+    assert not wrong, "\n".join(f"{name}: {failure or 'passed'}" for name, failure in wrong.items())
+
+
+@pytest.fixture(scope="module")
+def clocks():
+    emulator.install(CLOCKS, settings.ROOT / "target" / "clocks")
+    return settings.ROOT / "target" / "clocks"
+
+
+def test_ordinary_suites_reach_the_cluster(pytester, clocks, aws, monkeypatch, tmp_path):
+    monkeypatch.setenv("PYTHONPATH", str(clocks), prepend=os.pathsep)
+    monkeypatch.setenv("AWS_ENDPOINT_URL", os.environ["AWS_ENDPOINT_URL_KMS"])
+    with (tmp_path / "config").open("a") as config:
+        config.write(f"[profile dev]\ncredential_process = touch {tmp_path}/login\n")
+    (tmp_path / ".aws").mkdir()
+    (tmp_path / ".aws/config").write_text((tmp_path / "config").read_text().replace("profile work", "default"))
+    run_inner(pytester, "inner_ordinary.py")
+    assert aws == [] and not (tmp_path / "login").exists()
+
+
+def test_a_fault_that_has_tested_nothing_fails_its_test(pytester, aws):
+    run_inner(pytester, "inner_vacuous.py")
+    assert aws == []
+
+
+def test_unittest_covers_the_fixtures_of_a_decorated_method_and_a_started_mock(pytester, aws):
+    script = pytester.makepyfile(
+        """
+        import boto3, unittest
+        from pytest_meridian import mock_kms
+
+        KMS = boto3.client("kms", "us-east-1")
+
+        class Decorated(unittest.TestCase):
+            def setUp(self):
+                KMS.create_key()
+                self.addCleanup(KMS.list_keys)
+
+            def tearDown(self):
+                KMS.list_keys()
+
+            @mock_kms
+            def test(self):
+                assert len(KMS.list_keys()["Keys"]) == 1
+
+        class Started(Decorated):
+            def setUp(self):
+                mock = mock_kms()
+                self.kms = mock.start()
+                self.addCleanup(mock.stop)
+                super().setUp()
+
+            def test(self):
+                assert len(KMS.list_keys()["Keys"]) == 1
+
+            def test_missed(self):
+                self.kms.chaos.fail_calls("Decrypt", silence=True)
+
+        unittest.main()
+        """
+    )
+    lines = ["FAIL: test_missed*", "*no request matched*", "Ran 3 tests*", "FAILED (failures=1)"]
+    result = pytester.runpython(script)
+    assert aws == []
+    result.stderr.fnmatch_lines(lines)

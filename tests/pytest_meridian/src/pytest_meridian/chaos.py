@@ -3,6 +3,7 @@
 A target is a Region (`eu-west-1`), a node (`eu-west-1/2`), or whoever leads (`eu-west-1/leader`).
 """
 
+import collections
 import pathlib
 import re
 import sys
@@ -17,6 +18,10 @@ if TYPE_CHECKING:
     from pytest_meridian.cluster import Cluster
 
 FAULT_TIMEOUT_S = 30
+
+
+def regions_named(*arguments: str) -> set[str]:
+    return {name for word in arguments for name in re.findall(r"(?:^|[,=])([a-z][\w-]+-\d+)", str(word))}
 
 
 class Chaos:
@@ -43,8 +48,8 @@ class Chaos:
         self._links_touched = True
         self._disk_touched |= fault.startswith("disk-")
         injected = self._inject(fault, *arguments, *flags)
-        if fault == "fail-calls" and not may_miss:
-            self.cluster.unchecked_faults.append(injected["id"])
+        if fault == "fail-calls" and may_miss:
+            self.cluster.unchecked_faults.remove(injected["id"])
         # Not a Python warning, which some projects turn into an error.
         for warning in injected.get("warnings", []):
             print(f"meridian: warning: {warning}", file=sys.stderr)
@@ -59,6 +64,10 @@ class Chaos:
         """The faults that were injected through this object, as `meridian local faults --json` lists them."""
         return [fault for fault in self._listed() if fault["id"] in self.fault_ids]
 
+    def matches(self) -> collections.Counter[int]:
+        """The number of requests that each `fail_calls` of the cluster has matched."""
+        return collections.Counter({fault["id"]: fault.get("matches") or 0 for fault in self._listed()})
+
     def unmatched(self, fault_ids: list[int] | None = None) -> list[str]:
         """A message for each `fail_calls` of the cluster that no request has matched, unless it may miss."""
         fault_ids = self.cluster.unchecked_faults if fault_ids is None else fault_ids
@@ -68,9 +77,10 @@ class Chaos:
             fault = listed.get(fault_id, {})
             if "matches" not in fault:
                 messages.append(f"cannot check fault {fault_id}, because the cluster does not list its matches")
-            elif not fault["matches"]:
+            elif fault["matches"] <= self.cluster.helper_matches[fault_id]:
                 messages.append(
                     f"no request matched fault {fault_id} ({fault['description']}), so it has tested nothing."
+                    " Requests of the plugin's helpers do not count, nor those that an older fault always takes."
                     " Correct its selection, or pass may_miss=True."
                 )
         return messages
@@ -229,7 +239,7 @@ class Chaos:
 
     def _add_regions(self, *arguments: str) -> None:
         """Where Regions are added on demand, a target is a demand. Only AWS's count, so that a typo is an error."""
-        named = {name for word in arguments for name in re.findall(r"(?:^|,)([a-z][\w-]+-\d+)", str(word))}
+        named = regions_named(*(word for word in arguments if not str(word).startswith("--")))
         if not (named and self.cluster.adds_regions):
             return
         for region in sorted(named - {region["name"] for region in self.cluster.status()["regions"]}):

@@ -15,7 +15,7 @@ import subprocess
 import sysconfig
 import tempfile
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import boto3
@@ -24,7 +24,7 @@ import botocore.session
 from botocore.config import Config
 
 from pytest_meridian import binary
-from pytest_meridian.chaos import Chaos
+from pytest_meridian.chaos import Chaos, regions_named
 from pytest_meridian.roles import assume_new_role
 from pytest_meridian.sessions import CachingLoader
 from pytest_meridian.waiting import wait_until
@@ -79,6 +79,10 @@ class Cluster:
         self.adds_regions = add_regions
         #: The ids of the faults that a request must have matched when the test ends.
         self.unchecked_faults: list[int] = []
+        #: The Regions that the test's faults name.
+        self.faulted_regions: set[str] = set()
+        #: For each fault, how many of its matches were requests of the plugin's own helpers.
+        self.helper_matches: collections.Counter[int] = collections.Counter()
         self.chaos = Chaos(self)
         self._deferred_regions: tuple[str, ...] = ()
         self._may_lack_regions = False
@@ -150,7 +154,8 @@ class Cluster:
         config = options.get("config") or Config(connect_timeout=5, read_timeout=30, retries={"mode": "standard"})
         # The shell's settings for AWS do not apply to a cluster on this machine.
         options["config"] = Config(proxies={}, use_fips_endpoint=False, use_dualstack_endpoint=False).merge(config)
-        role = {} if policy is None else assume_new_role(self.client, region, policy)
+        with contextlib.nullcontext() if policy is None else self._as_helper():
+            role = {} if policy is None else assume_new_role(self.client, region, policy)
         options = {**self.credentials, "endpoint_url": self.endpoint, **options, **role}
         core = botocore.session.Session(session_vars={"profile": (None, None, None, None)})
         paths = botocore.loaders.create_loader(core.get_config_variable("data_path")).search_paths
@@ -212,12 +217,12 @@ class Cluster:
                 return False
 
         # Twice in a row, because eventual consistency can hide a change from every second request.
-        wait_until(lambda: reached() and reached(), f"`{key}` is {state} in {region}", timeout_s)
+        with self._as_helper():
+            wait_until(lambda: reached() and reached(), f"`{key}` is {state} in {region}", timeout_s)
 
     def multi_region_key(self, primary: str, *replicas: str) -> str:
         """The id of a new multi-Region key of `primary`, usable there and in every Region of `replicas`."""
         home = self.client(primary)
-        key = home.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]
 
         def replicate(region: str) -> dict | None:
             try:
@@ -226,8 +231,10 @@ class Cluster:
                 # Under eventual consistency, a new key is not found at first.
                 return None
 
-        for region in replicas:
-            wait_until(functools.partial(replicate, region), f"{primary} finds `{key}`")
+        with self._as_helper():
+            key = home.create_key(MultiRegion=True)["KeyMetadata"]["KeyId"]
+            for region in replicas:
+                wait_until(functools.partial(replicate, region), f"{primary} finds `{key}`")
         for region in (*replicas, primary):
             self.wait_key_state(region, key)
         return key
@@ -264,6 +271,7 @@ class Cluster:
         """Returns to the snapshot. Later keys, faults and time are discarded."""
         self.control("POST", "/v1/reset")
         self._may_lack_regions = True
+        self.faulted_regions.clear()
 
     def control(self, method: str, path: str) -> dict:
         """The JSON response of the control API, which needs no process."""
@@ -290,7 +298,22 @@ class Cluster:
         )
         if done.returncode != 0:
             raise ClusterError(f"`meridian {' '.join(map(str, arguments))}` failed\n{done.stdout}{done.stderr}".rstrip())
-        return json.loads(done.stdout)
+        answer = json.loads(done.stdout)
+        if arguments[0] == "local" and "id" in answer and "seed" in answer:
+            self.faulted_regions |= regions_named(*arguments)
+            # Ids start again after a reset.
+            del self.helper_matches[answer["id"]]
+            self.unchecked_faults += [answer["id"]] if arguments[1] == "fail-calls" else []
+        return answer
+
+    @contextlib.contextmanager
+    def _as_helper(self) -> Iterator[None]:
+        """A fault that only these requests match has not tested the program."""
+        before = self.chaos.matches()
+        try:
+            yield
+        finally:
+            self.helper_matches += self.chaos.matches() - before
 
     def __repr__(self):
         return f"Cluster({', '.join(self.regions)} at {self.endpoint})"

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from pytest_meridian.cluster import Cluster
-from pytest_meridian.scope import ClusterKind, Scope
+from pytest_meridian.scope import ClusterKind, Scope, as_assertion
 
 CLASS_METHODS = {"setUpClass", "tearDownClass", "doClassCleanups"}
 DEFAULT_ACCOUNT = "123456789012"
@@ -104,6 +104,7 @@ class MockKms:
         self.source: Any = ResettableCluster()
         self.account = DEFAULT_ACCOUNT
         self._blocks: list[contextlib.AbstractContextManager[Any]] = []
+        self._covers_test_methods = False
 
     @property
     def is_open(self) -> bool:
@@ -114,6 +115,7 @@ class MockKms:
             return self
         if inspect.isfunction(test):
             test = self._in_block(test)
+            self._cover_test_methods()
         elif inspect.isclass(test) and issubclass(test, unittest.TestCase):
             self._cover_test_case(test)
         return pytest.mark.usefixtures("kms_fresh")(test)
@@ -127,12 +129,34 @@ class MockKms:
     def __exit__(self, *error: Any) -> None:
         self._blocks.pop().__exit__(*error)
 
-    def _cover_test_case(self, test: Any) -> None:
-        run, call_method = self._in_block(test.run), test._callTestMethod
+    def start(self) -> Any:
+        """Begins a block that lasts until `stop`."""
+        return self.__enter__()
 
-        def run_covered(case: unittest.TestCase, *args: Any, **kwargs: Any) -> Any:
+    def stop(self) -> None:
+        if not self._blocks:
+            raise RuntimeError("mock_kms().stop() was called without start()")
+        with as_assertion():
+            self.__exit__(None, None, None)
+
+    def _cover_test_methods(self) -> None:
+        """A method's decorator does not know its class, whose `setUp`, `tearDown` and cleanups must be covered too."""
+
+        def run(case: unittest.TestCase, *args: Any, **kwargs: Any) -> Any:
+            marks = getattr(getattr(case, case._testMethodName, None), "pytestmark", ())
+            is_decorated = isinstance(marks, list) and self.mark in marks
+            return (covered if is_decorated else plain)(case, *args, **kwargs)
+
+        if not self._covers_test_methods:
+            plain, covered = unittest.TestCase.run, self._cover_run(unittest.TestCase.run)
+            pytest.MonkeyPatch().setattr(unittest.TestCase, "run", run)
+            self._covers_test_methods = True
+
+    def _cover_run(self, run: Callable[..., Any]) -> Callable[..., Any]:
+        def run_covered(case: Any, *args: Any, **kwargs: Any) -> Any:
             case.addCleanup(end_test, self.is_open)
-            return run(case, *args, **kwargs)
+            case._callTestMethod = functools.partial(call_and_check, case)
+            return self._in_block(run)(case, *args, **kwargs)
 
         def end_test(is_in_outer_block: bool) -> None:
             with Scope.hold() as scope:
@@ -142,12 +166,15 @@ class MockKms:
                     if is_in_outer_block and cluster.chaos.fault_ids:
                         cluster.chaos.undo()
 
-        def call_and_check(case: unittest.TestCase, method: Callable[[], object]) -> None:
-            call_method(case, method)
-            with Scope.hold() as scope, _as_assertion():
+        def call_and_check(case: Any, method: Callable[[], object]) -> None:
+            type(case)._callTestMethod(case, method)
+            with Scope.hold() as scope, as_assertion():
                 scope.check()
 
-        test.run, test._callTestMethod = run_covered, call_and_check
+        return run_covered
+
+    def _cover_test_case(self, test: Any) -> None:
+        test.run = self._cover_run(test.run)
         inherit = inspect.getattr_static(test, "__init_subclass__")
 
         def cover_subclass(cls: type, **options: Any) -> None:
@@ -163,7 +190,7 @@ class MockKms:
         """The first request opens a block for the rest of the class. Without one, each test starts empty."""
 
         def call(cls: type[unittest.TestCase]) -> None:
-            with Scope.hold() as scope, pytest.MonkeyPatch.context() as patches, scope.lead_children(), _as_assertion():
+            with Scope.hold() as scope, pytest.MonkeyPatch.context() as patches, scope.lead_children(), as_assertion():
                 patches.setattr(scope.redirection, "find_destination", lambda: cls.enterClassContext(self))
                 method.__get__(None, cls)()
 
@@ -205,15 +232,6 @@ class MockKms:
                 if scope.holders == 1:
                     print(scope.report(), file=sys.stderr)
                 raise
-
-
-@contextlib.contextmanager
-def _as_assertion() -> Iterator[None]:
-    """pytest's failure is not an `Exception`, so unittest does not catch it everywhere."""
-    try:
-        yield
-    except pytest.fail.Exception as failure:
-        raise AssertionError(failure.msg) from None
 
 
 mock_kms = MockKms()

@@ -1,6 +1,6 @@
 """Sends the requests of botocore and aiobotocore to a cluster, whenever their client was created.
 
-aiobotocore derives from botocore's classes, and overrides none of the methods that are patched here.
+aiobotocore derives from botocore's classes, and overrides only one of the methods that are patched here.
 """
 
 import functools
@@ -8,16 +8,19 @@ import importlib
 import inspect
 import ipaddress
 import re
+import sys
 import weakref
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any, NoReturn, Protocol
 from urllib.parse import urlsplit
 
 import pytest
 from botocore.args import ClientArgsCreator
+from botocore.client import BaseClient
 from botocore.credentials import Credentials, DeferredRefreshableCredentials, RefreshableCredentials
 from botocore.endpoint import Endpoint
 from botocore.httpsession import ProxyConfiguration
+from botocore.session import Session
 
 SERVICES = ("kms", "iam", "sts", "cloudtrail")
 # An account id, or a key that IAM or STS has issued. Everything else is a placeholder such as "testing". These are
@@ -25,6 +28,9 @@ SERVICES = ("kms", "iam", "sts", "cloudtrail")
 # crates/lab/meridian-services/src/placeholders/cases.txt.
 KNOWN_KEY = re.compile(r"\d{12}|A[KS]IA\w+(?<!EXAMPLE)")
 MERIDIAN_KEY = re.compile(r"A[KS]IAMRDN\w+")
+# The identities that a cluster has from its start.
+NAMED_KEY = re.compile(r"test|second|meridian-data-check|.+\.amazonaws\.com")
+AWS_REGIONAL_HOST = re.compile(r"(?:.+\.)?([a-z]+(?:-[a-z]+)+-\d+)\.(?:vpce\.)?(?:amazonaws\.com(?:\.cn)?|api\.aws)")
 
 #: The endpoints of all clusters that the plugin has started. A cached client may still name an earlier one.
 cluster_endpoints: set[str] = set()
@@ -41,60 +47,119 @@ class ExplicitUrl(str):
     """An `endpoint_url` that code has passed, as opposed to one from a variable or a profile."""
 
 
-class Redirection:
-    """In force until `monkeypatch` is undone. `refuse` must raise."""
+class ImplicitRegion(str):
+    """The Region of a client that was created without one."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, refuse: Callable[[str], None]) -> None:
+    #: The profile that its session names. The environment wins over that profile's Region.
+    profile: str | None = None
+
+
+class Observer(Protocol):
+    #: The variables that the environment has had without the plugin, with their values.
+    shell: set[tuple[str, str]]
+
+    def refuse(self, what: str, why: str | None = None) -> NoReturn: ...
+
+    def note_request(self, region: str) -> None: ...
+
+
+class Redirection:
+    """In force until `monkeypatch` is undone."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, observer: Observer) -> None:
         self.destination: Destination | None = None
-        self.replaces_placeholders = False
+        self.has_own_account = False
         self.find_destination: Callable[[], object] = lambda: None
-        self._refuse = refuse
+        self._observer = observer
         self._own_credentials: weakref.WeakSet[Any] = weakref.WeakSet()
-        _wrap(monkeypatch, Endpoint, "make_request", self._make_request)
-        _wrap(monkeypatch, ProxyConfiguration, "proxy_url_for", _proxy_url_for)
+        wrap(monkeypatch, Endpoint, "make_request", self._make_request)
+        wrap(monkeypatch, BaseClient, "_convert_to_request_dict", self._presign)
+        if aio_client := getattr(sys.modules.get("aiobotocore.client"), "AioBaseClient", None):
+            wrap(monkeypatch, aio_client, "_convert_to_request_dict", self._presign)
+        wrap(monkeypatch, ProxyConfiguration, "proxy_url_for", _proxy_url_for)
         for kind in (Credentials, RefreshableCredentials, DeferredRefreshableCredentials):
-            _wrap(monkeypatch, kind, "__init__", self._create_credentials)
+            wrap(monkeypatch, kind, "__init__", self._create_credentials)
+
+    def is_chosen(self, url: str) -> bool:
+        """Whether a URL that the test has given is another local address, and not one that repeats the shell's."""
+        if url in cluster_endpoints or not _is_local(url):
+            return False
+        of_shell = (value for name, value in self._observer.shell if name.startswith("AWS_") and "ENDPOINT" in name)
+        return all(value.rstrip("/") != url.rstrip("/") for value in of_shell)
+
+    def is_placeholder(self, key: str | None, token: str | None) -> bool:
+        is_named = key and NAMED_KEY.fullmatch(key) and not (token or self.has_own_account)
+        return bool(key and not (is_named or KNOWN_KEY.fullmatch(key)))
 
     def _create_credentials(self, create: Callable[..., None], credentials: Any, *args: Any, **kwargs: Any) -> None:
         create(credentials, *args, **kwargs)
-        if self.destination:
+        # A fixture that outlasts the test still sees the shell's variables.
+        is_shells = credentials.method == "env" and ("AWS_ACCESS_KEY_ID", _key(credentials)) in self._observer.shell
+        if self.destination and not is_shells:
             self._own_credentials.add(credentials)
 
     def _make_request(self, send: Callable[..., Any], endpoint: Any, operation_model: Any, request_dict: Any) -> Any:
-        service = operation_model.service_model.service_name
-        if service in SERVICES and not self.destination and not isinstance(endpoint.host, ExplicitUrl):
-            self.find_destination()
-        destination = self.destination
-        is_cluster = endpoint.host in cluster_endpoints
-        is_served = service in SERVICES or (destination and destination.has_emulator)
-        if is_served and (is_cluster or not (isinstance(endpoint.host, ExplicitUrl) and _is_local(endpoint.host))):
-            if destination:
-                is_moved = endpoint.host != destination.endpoint
-                if is_moved:
-                    request_dict["url"] = destination.endpoint + _path(service, request_dict)
-                # Only the signer knows the client's credentials, and it passes itself to this event.
-                request_dict["context"]["meridian"] = functools.partial(self._credentials, destination, is_moved)
-                endpoint._event_emitter.register("before-sign", _before_sign, unique_id="meridian")
-            elif not is_cluster:
-                self._refuse(f"{service}:{operation_model.name}")
+        request_dict["url"] = self._route(endpoint, operation_model, request_dict["url"], request_dict["context"])
         return send(endpoint, operation_model, request_dict)
 
-    def _credentials(self, destination: Destination, is_moved: bool, present: Any) -> dict[str, str] | None:
-        """Returns the credentials that replace `present`, if any do."""
-        # Reading `access_key` of refreshable credentials would start the developer's login.
-        key = present and (vars(present).get("access_key") or vars(present).get("_access_key"))
-        is_explicit = getattr(present, "method", None) == "explicit"
+    def _presign(self, convert: Callable[..., Any], client: Any, *args: Any, **kwargs: Any) -> Any:
+        if (context := kwargs.get("context") or {}).get("is_presign_request"):
+            url = kwargs["endpoint_url"]
+            kwargs["endpoint_url"] = self._route(client._endpoint, kwargs["operation_model"], url, context)
+        return convert(client, *args, **kwargs)
+
+    def _route(self, endpoint: Any, operation_model: Any, url: str, context: dict[str, Any]) -> str:
+        """Returns the URL for a request, and arranges its credentials."""
+        service, host = operation_model.service_model.service_name, endpoint.host
+        what, is_explicit = f"{service}:{operation_model.name}", isinstance(host, ExplicitUrl)
+        if is_explicit and self.is_chosen(host):
+            return url
+        if service in SERVICES and not self.destination and not (is_explicit and host in cluster_endpoints):
+            self.find_destination()
+        destination = self.destination
+        if not (service in SERVICES or (destination and destination.has_emulator)):
+            return url
+        if not destination:
+            return url if host in cluster_endpoints else self._observer.refuse(what)
+        # Only the signer knows the client's Region and credentials, and it passes itself to this event.
+        context["meridian"] = functools.partial(self._prepare_signature, destination, host, what)
+        endpoint._event_emitter.register("before-sign", _before_sign, unique_id="meridian")
+        return url if host == destination.endpoint else destination.endpoint + _path(service, url, context)
+
+    def _prepare_signature(self, destination: Destination, host: str, what: str, signer: Any) -> dict[str, str] | None:
+        """Returns the credentials that replace the signer's, if any do."""
+        region, present = signer.region_name, signer._credentials
+        named = isinstance(host, ExplicitUrl) and AWS_REGIONAL_HOST.fullmatch(urlsplit(host).hostname or "")
+        if named and named[1] != region:
+            why = f"it is for {host} but signed for {region}, which AWS refuses. Pass region_name={named[1]!r}"
+            self._observer.refuse(what, why)
+        if what.startswith("kms:"):
+            self._observer.note_request(region)
+        key = present and _key(present)
         if key and MERIDIAN_KEY.fullmatch(key):
             return None
-        if present is not None and (present in self._own_credentials or (is_explicit and not is_moved)):
-            if not (self.replaces_placeholders and key and not KNOWN_KEY.fullmatch(key)):
-                return None
-        return destination.credentials
+        is_direct = getattr(present, "method", None) == "explicit" and host == destination.endpoint
+        if is_direct and isinstance(host, ExplicitUrl) and not self.has_own_account:
+            # As in `kms_client(aws_access_key_id="nobody")`, which tests a refusal.
+            return None
+        is_own = is_direct or (present is not None and present in self._own_credentials)
+        return None if is_own and not self.is_placeholder(key, vars(present).get("token")) else destination.credentials
+
+
+def wrap(monkeypatch: pytest.MonkeyPatch, owner: object, name: str, wrapper: Callable[..., Any]) -> None:
+    """Replaces a function with `wrapper`, which gets the original as its first argument."""
+    method = getattr(owner, name)
+    monkeypatch.setattr(owner, name, functools.wraps(method)(lambda *args, **kwargs: wrapper(method, *args, **kwargs)))
+
+
+def _key(credentials: Any) -> str | None:
+    # Reading `access_key` of refreshable credentials would start the developer's login.
+    return vars(credentials).get("access_key") or vars(credentials).get("_access_key")
 
 
 def _before_sign(request: Any, request_signer: Any, **_: Any) -> None:
-    choose = request.context.get("meridian")
-    if keys := choose and choose(request_signer._credentials):
+    prepare = request.context.get("meridian")
+    if keys := prepare and prepare(request_signer):
         kind = Credentials
         if inspect.iscoroutinefunction(request_signer.sign):
             kind = importlib.import_module("aiobotocore.credentials").AioCredentials
@@ -102,10 +167,10 @@ def _before_sign(request: Any, request_signer: Any, **_: Any) -> None:
         request.context.setdefault("signing", {})["request_credentials"] = credentials
 
 
-def _path(service: str, request: Any) -> str:
-    url = urlsplit(request["url"])
+def _path(service: str, address: str, context: dict[str, Any]) -> str:
+    url = urlsplit(address)
     path = "/" if service in SERVICES else url.path
-    bucket = request["context"].get("s3_redirect", {}).get("bucket")
+    bucket = context.get("s3_redirect", {}).get("bucket")
     if bucket and url.netloc.startswith(f"{bucket}."):
         path = f"/{bucket}{path}"
     return f"{path}?{url.query}" if url.query else path
@@ -125,17 +190,29 @@ def _proxy_url_for(choose: Callable[..., str | None], proxies: Any, url: str) ->
     return None if "{}://{}".format(*urlsplit(url)) in cluster_endpoints else choose(proxies, url)
 
 
-def _mark_explicit_url(compute: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-    result = compute(*args, **kwargs)
-    if inspect.signature(compute).bind(*args, **kwargs).arguments.get("endpoint_url"):
-        result["endpoint_config"]["endpoint_url"] = ExplicitUrl(result["endpoint_config"]["endpoint_url"])
+def _mark_implicit_region(resolve: Callable[..., Any], session: Any, region_name: Any, config: Any) -> Any:
+    region = resolve(session, region_name, config)
+    if not region or region_name or (config and config.region_name) or session.instance_variables().get("region"):
+        return region
+    region = ImplicitRegion(region)
+    region.profile = session.instance_variables().get("profile")
+    return region
+
+
+def _mark_client(compute: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    call = inspect.signature(compute).bind(*args, **kwargs)
+    region = call.arguments["region_name"]
+    # The client shows a plain string, which any program can serialize.
+    call.arguments["region_name"] = str(region) if isinstance(region, ImplicitRegion) else region
+    result = compute(*call.args, **call.kwargs)
+    endpoint = result["endpoint_config"]
+    if call.arguments.get("endpoint_url"):
+        endpoint["endpoint_url"] = ExplicitUrl(endpoint["endpoint_url"])
+    if isinstance(region, ImplicitRegion) and endpoint["signing_region"] == region:
+        endpoint["signing_region"] = region
     return result
 
 
-def _wrap(monkeypatch: pytest.MonkeyPatch, owner: type, name: str, wrapper: Callable[..., Any]) -> None:
-    method = getattr(owner, name)
-    monkeypatch.setattr(owner, name, functools.wraps(method)(lambda *args, **kwargs: wrapper(method, *args, **kwargs)))
-
-
-# Never undone, because clients are created before tests begin, and botocore does not keep where their URL came from.
-_wrap(pytest.MonkeyPatch(), ClientArgsCreator, "compute_client_args", _mark_explicit_url)
+# Never undone, because clients are created before tests begin, and botocore forgets where their settings came from.
+wrap(pytest.MonkeyPatch(), ClientArgsCreator, "compute_client_args", _mark_client)
+wrap(pytest.MonkeyPatch(), Session, "_resolve_region_name", _mark_implicit_region)

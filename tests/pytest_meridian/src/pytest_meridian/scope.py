@@ -2,15 +2,20 @@
 
 import contextlib
 import enum
+import functools
 import os
-import subprocess
-from collections.abc import Iterator
+import types
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, ClassVar, NoReturn
 
 import boto3
 import pytest
 
+from pytest_meridian.children import Environment, copy_environment, cover_children, cover_workers
 from pytest_meridian.cluster import CREDENTIALS, Cluster, ClusterError
+from pytest_meridian.default_region import REGION_VARIABLES, DefaultRegion
+from pytest_meridian.profiles import CONFIG, Profiles
+from pytest_meridian.real_time import sign_with_real_time
 from pytest_meridian.redirect import SERVICES, Destination, Redirection, cluster_endpoints
 from pytest_meridian.sessions import share_caches
 
@@ -23,7 +28,10 @@ REMOVED_VARIABLES = (
 )
 # These make an SDK ignore or refuse the cluster's endpoint, and the default profile may set them too.
 DISABLED_SETTINGS = ("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "AWS_USE_FIPS_ENDPOINT", "AWS_USE_DUALSTACK_ENDPOINT")
-REGION_VARIABLES = ("AWS_REGION", "AWS_DEFAULT_REGION")
+KEY_VARIABLES = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+KMS_ENDPOINT = "AWS_ENDPOINT_URL_KMS"
+# A module may have copied it.
+FIRST_ENVIRONMENT = copy_environment()
 MAX_PRINTED_CALLS = 50
 
 
@@ -48,7 +56,15 @@ class Scope:
         self._seen_regions: dict[str, str | None] = {}
         self._refusals: list[str] = []
         self._patches = pytest.MonkeyPatch()
-        self.redirection = Redirection(self._patches, self._refuse)
+        self.shell = {*FIRST_ENVIRONMENT.items(), *copy_environment().items()}
+        self.redirection = Redirection(self._patches, self)
+        self._profiles = Profiles(self._patches, self._variables)
+        self._profiles.add_files(except_those_of={})
+        self._default_region = DefaultRegion(self._patches, self._profiles)
+        self.note_request = self._default_region.note_request
+        cover_children(self._patches, self._lead)
+        cover_workers(self._patches, self._lead_task)
+        sign_with_real_time(self._patches)
         share_caches(self._patches)
 
     @classmethod
@@ -61,7 +77,7 @@ class Scope:
         finally:
             scope.holders -= 1
             if not scope.holders:
-                cls.current = None
+                cls.current = scope.redirection.destination = None
                 scope._patches.undo()
 
     def claim(self, kind: ClusterKind) -> None:
@@ -76,6 +92,7 @@ class Scope:
     def add(self, cluster: Cluster) -> None:
         self.clusters.append(cluster)
         cluster.unchecked_faults.clear()
+        self._default_region.sent.clear()
         self.lead_to(cluster if len(self.clusters) == 1 else None)
 
     def remove(self, cluster: Cluster) -> None:
@@ -84,30 +101,32 @@ class Scope:
 
     def lead_to(self, destination: Destination | None) -> None:
         self.redirection.destination = destination
-        self.redirection.replaces_placeholders = self.kind is ClusterKind.FRESH
+        self.redirection.has_own_account = self.kind is ClusterKind.FRESH
         if destination:
             cluster_endpoints.add(destination.endpoint)
 
     def cluster(self) -> Cluster:
         if len(self.clusters) != 1:
-            self._refuse("the command")
+            self.refuse("the command")
         return self.clusters[0]
 
     def set_environment(self, monkeypatch: pytest.MonkeyPatch) -> None:
         """Leads new clients and child processes to the cluster, or to nothing while there is not exactly one."""
+        reads = set(self._default_region.reads) if "AWS_REGION" in self.environment else set()
+        if not self.environment:
+            self._default_region.note_displaced()
+        self._profiles.add_files(except_those_of=self.environment)
         for name in REGION_VARIABLES:
             # A project's fixture has chosen its application's Region since the last call.
             if self.environment and os.environ.get(name) not in (None, self._seen_regions.get(name)):
                 self._region = dict.fromkeys(REGION_VARIABLES, os.environ[name])
         variables = self._variables() | self._region
-        for name, value in self._changes(variables).items():
-            if value is None:
-                monkeypatch.delenv(name, raising=False)
-            else:
-                monkeypatch.setenv(name, value)
+        _apply(self._changes(variables, os.environ), monkeypatch)
         self.environment.clear()
         self.environment.update(variables)
         self._seen_regions = {name: os.environ.get(name) for name in REGION_VARIABLES}
+        # Those since then were the plugin's own.
+        self._default_region.reads = reads
         # boto3's default session keeps the credentials and the Region that it has seen first.
         monkeypatch.setattr(boto3, "DEFAULT_SESSION", None)
 
@@ -115,51 +134,81 @@ class Scope:
     def lead_children(self) -> Iterator[None]:
         """Like `set_environment`, for code that outlasts the test. It leaves `os.environ` alone, because such code
         keeps its own changes to it, or restores it, after the test has ended."""
-        inherited, changes = dict(os.environ), self._changes(self._variables())
-        create: Any = subprocess.Popen.__init__
+        self.shell |= copy_environment().items()
+        self._profiles.add_files(except_those_of=self.environment)
+        # For `os.system` and `multiprocessing`, which take no environment that `_lead` could change.
+        changes = self._changes(self._variables(), os.environ)
+        _export(changes)
+        try:
+            yield
+        finally:
+            present = copy_environment()
+            _export({name: present.get(name) for name in changes})
 
-        def create_led(*args: Any, env: Any = None, **kwargs: Any) -> None:
-            env = dict(os.environ if env is None else env)
-            env |= {name: value for name, value in changes.items() if env.get(name) in (None, inherited.get(name))}
-            create(*args, env={name: value for name, value in env.items() if value is not None}, **kwargs)
+    def _lead(self, env: Environment) -> Environment:
+        """Returns a child's environment with the cluster's settings, except for those that the test has chosen."""
+        if not self.redirection.destination and env.get(KMS_ENDPOINT) in cluster_endpoints:
+            return env
 
-        with pytest.MonkeyPatch.context() as monkeypatch:
-            monkeypatch.setattr(subprocess.Popen, "__init__", create_led)
-            # For `os.system` and `multiprocessing`.
-            _export(changes)
-            try:
-                yield
-            finally:
-                _export({name: os.environ.get(name) for name in changes})
+        def is_chosen(name: str) -> bool:
+            if name not in env or name in DISABLED_SETTINGS or name.lower() == "no_proxy":
+                return False
+            return self.redirection.is_chosen(env[name]) if "ENDPOINT" in name else (name, env[name]) not in self.shell
+
+        changes = self._changes(self._variables() | self._region, env)
+        kept = set(filter(is_chosen, changes))
+        if KMS_ENDPOINT in kept or env.get(KMS_ENDPOINT) == changes[KMS_ENDPOINT]:
+            # It was made during the test, so even a value that is missing or equals the shell's is a choice.
+            kept |= {*KEY_VARIABLES, *REGION_VARIABLES}
+        key, token = env.get("AWS_ACCESS_KEY_ID"), env.get("AWS_SESSION_TOKEN")
+        if KMS_ENDPOINT not in kept and self.redirection.is_placeholder(key, token):
+            kept -= {*KEY_VARIABLES, "AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN"}
+        led = env | {name: value for name, value in changes.items() if name not in kept}
+        return {name: value for name, value in led.items() if value is not None}
+
+    def _lead_task(self, task: Callable[..., Any]) -> Callable[..., Any]:
+        destination, env = self.redirection.destination, self._lead(copy_environment())
+        changes = {name: env.get(name) for name in [*self._changes(self._variables(), env), "no_proxy", "NO_PROXY"]}
+        fields = {name: getattr(destination, name, None) for name in Destination.__annotations__}
+        picklable = types.SimpleNamespace(**fields) if destination else None
+        return functools.partial(_run_task, self.kind, picklable, set(cluster_endpoints), changes, task)
 
     def _variables(self) -> dict[str, str]:
         destination = self.redirection.destination
         keys = destination.credentials if destination else CREDENTIALS
         variables = destination.variables if destination else NO_CLUSTER
+        if isinstance(destination, Cluster):
+            variables = variables | {CONFIG: self._profiles.write_config(variables[CONFIG], keys)}
         return variables | {name.upper(): value for name, value in keys.items()}
 
-    def _changes(self, variables: dict[str, str]) -> dict[str, str | None]:
-        """Returns the environment variables to set, and with `None` those to remove."""
+    def _changes(self, variables: dict[str, str], env: Mapping[str, str]) -> dict[str, str | None]:
+        """Returns the variables to set in `env`, and with `None` those to remove."""
         changes: dict[str, str | None] = dict.fromkeys([*REMOVED_VARIABLES, *self.environment])
         if self.redirection.destination and self.redirection.destination.has_emulator:
             # A service's own variable wins over the emulator's AWS_ENDPOINT_URL.
-            changes |= {name: None for name in os.environ if name.startswith("AWS_ENDPOINT_URL_")}
-        direct = os.environ.get("no_proxy") or os.environ.get("NO_PROXY") or ""
+            changes |= {name: None for name in env if name.startswith("AWS_ENDPOINT_URL_")}
+        direct = env.get("no_proxy") or env.get("NO_PROXY") or ""
         if not {"*", "127.0.0.1"} & set(direct.split(",")):
             changes |= dict.fromkeys(("no_proxy", "NO_PROXY"), f"{direct},127.0.0.1".lstrip(","))
         return changes | dict.fromkeys(DISABLED_SETTINGS, "false") | variables
 
     def check(self) -> None:
         """Fails a test that has passed without testing what it says."""
-        problems = [*self._refusals, *(line for cluster in self.clusters for line in cluster.chaos.unmatched())]
+        problems = list(self._refusals)
+        for cluster in self.clusters:
+            problems += cluster.chaos.unmatched()
+        if len(self.clusters) == 1:
+            problems += self._default_region.problems(self.clusters[0])
         self.forget_problems()
         if problems:
             pytest.fail("\n".join(problems), pytrace=False)
 
     def forget_problems(self) -> None:
         self._refusals.clear()
+        self._default_region.forget()
         for cluster in self.clusters:
             cluster.unchecked_faults.clear()
+            cluster.faulted_regions.clear()
 
     def report(self) -> str:
         """Lists the test's faults and requests."""
@@ -180,16 +229,55 @@ class Scope:
                 lines.append("  " + " ".join(str(word) for word in words if word))
         return "\n".join(lines)
 
-    def _refuse(self, what: str) -> NoReturn:
-        why = "has several clusters. Use the `client` and `chaos` of one of them"
-        if not self.clusters:
-            why = (
-                "has no cluster at this point. Start it first; in a fixture that outlasts the test, depend on"
-                " `kms_cluster` or use `with mock_kms():`"
-            )
+    def refuse(self, what: str, why: str | None = None) -> NoReturn:
+        if not why and self.clusters:
+            why = "the test has several clusters. Use the `client` and `chaos` of one of them"
+        why = why or (
+            "the test has no cluster at this point. Start it first; in a fixture that outlasts the test, depend on"
+            " `kms_cluster` or use `with mock_kms():`"
+        )
         # Also kept, because the program may catch the exception, or meet it in a thread.
-        self._refusals.append(f"{what} was not sent, because the test {why}.")
+        self._refusals.append(f"{what} was not sent, because {why}.")
         pytest.fail(self._refusals[-1])
+
+
+@contextlib.contextmanager
+def as_assertion() -> Iterator[None]:
+    """pytest's failure is not an `Exception`, so unittest and `multiprocessing` do not catch it everywhere."""
+    try:
+        yield
+    except pytest.fail.Exception as failure:
+        raise AssertionError(failure.msg) from None
+
+
+def _run_task(
+    kind: ClusterKind | None,
+    destination: Any,
+    endpoints: set[str],
+    changes: dict[str, str | None],
+    task: Callable[..., Any],
+    /,
+    *args: Any,
+    **kwargs: Any,
+) -> Any:
+    """Runs in the worker of a pool."""
+    with Scope.hold() as scope, pytest.MonkeyPatch.context() as monkeypatch, as_assertion():
+        # A worker that was forked during a test has a copy of that test's scope.
+        scope.kind, scope.clusters, scope._refusals, scope.redirection.find_destination = kind, [], [], lambda: None
+        cluster_endpoints.update(endpoints)
+        scope.lead_to(destination)
+        _apply(changes, monkeypatch)
+        result = task(*args, **kwargs)
+        scope.check()
+        return result
+
+
+def _apply(changes: dict[str, str | None], monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in changes.items():
+        if value is None:
+            monkeypatch.delenv(name, raising=False)
+        else:
+            monkeypatch.setenv(name, value)
 
 
 def _export(variables: dict[str, str | None]) -> None:

@@ -1,0 +1,50 @@
+"""Leads other processes to the cluster: children with an environment of their own, and the workers of pools."""
+
+import inspect
+import os
+from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor
+from multiprocessing.pool import Pool, ThreadPool
+from subprocess import Popen
+from typing import Any
+
+import pytest
+
+from pytest_meridian.redirect import wrap
+
+Environment = dict[str, str]
+
+
+def cover_children(monkeypatch: pytest.MonkeyPatch, lead: Callable[[Environment], Environment]) -> None:
+    """Passes the environment of each new child through `lead`."""
+
+    def popen(create: Callable[..., None], *args: Any, **kwargs: Any) -> None:
+        call = inspect.signature(create).bind(*args, **kwargs)
+        call.arguments["env"] = lead(copy_environment(call.arguments.get("env")))
+        create(*call.args, **call.kwargs)
+
+    def spawn(start: Callable[..., Any], path: Any, argv: Any, env: Any, **options: Any) -> Any:
+        return start(path, argv, lead(copy_environment(env)), **options)
+
+    wrap(monkeypatch, Popen, "__init__", popen)
+    for name in ("execve", "posix_spawn", "posix_spawnp"):
+        wrap(monkeypatch, os, name, spawn)
+
+
+def cover_workers(monkeypatch: pytest.MonkeyPatch, lead: Callable[[Any], Any]) -> None:
+    """Passes the function of each task through `lead`, because its worker may be older than the test."""
+
+    def submit(send: Callable[..., Any], executor: Any, task: Any, /, *args: Any, **kwargs: Any) -> Any:
+        return send(executor, lead(task), *args, **kwargs)
+
+    def apply(send: Callable[..., Any], pool: Any, func: Any, *args: Any, **kwargs: Any) -> Any:
+        return send(pool, func if isinstance(pool, ThreadPool) else lead(func), *args, **kwargs)
+
+    wrap(monkeypatch, ProcessPoolExecutor, "submit", submit)
+    for name in ("apply_async", "_map_async", "imap", "imap_unordered"):
+        wrap(monkeypatch, Pool, name, apply)
+
+
+def copy_environment(env: Any = None) -> Environment:
+    """Copies `env`, or that of this process. `DefaultRegion` does not take reads of `environb` for the program's."""
+    return {os.fsdecode(name): os.fsdecode(value) for name, value in (os.environb if env is None else env).items()}

@@ -1,0 +1,79 @@
+"""Faults that test nothing, and similar ones that do. test_one_cluster.py runs these tests with a profile whose Region
+is eu-west-1, while the cluster's first is us-east-1."""
+
+import os
+import subprocess
+import sys
+from typing import Any
+
+import boto3
+import pytest
+from pytest_meridian import Chaos, Cluster
+
+CHILD = [sys.executable, "-c", "import boto3; boto3.client('kms').list_keys()"]
+EARLY = boto3.client("kms")
+APPLICATIONS = {
+    "default": lambda: boto3.client("kms").list_keys(),
+    "variable": lambda: boto3.client("kms", os.environ["AWS_REGION"]).list_keys(),
+    "child": lambda: subprocess.run(CHILD, check=True),
+}
+
+
+@pytest.mark.parametrize("application", APPLICATIONS)
+def test_the_displaced_region(kms_chaos: Chaos, application: str) -> None:
+    """Set AWS_DEFAULT_REGION"""
+    kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
+    APPLICATIONS[application]()
+
+
+def test_an_early_client_has_the_shells_region(kms_chaos: Chaos) -> None:
+    """Set AWS_DEFAULT_REGION"""
+    kms_chaos.kill("us-east-1")
+    EARLY.list_keys()
+
+
+def test_explicit_regions(kms_chaos: Chaos, kms_client: Any) -> None:
+    kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
+    boto3.client("kms", "us-east-1").list_keys()
+    kms_client().list_keys()
+
+
+def test_a_chosen_default(kms_chaos: Chaos, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AWS_DEFAULT_REGION", "eu-west-1")
+    kms_chaos.fail_calls(region="eu-west-1", error="NotFoundException")
+    with pytest.raises(Exception, match="NotFound"):
+        boto3.client("kms", dict(os.environ)["AWS_DEFAULT_REGION"]).list_keys()
+
+
+def test_a_url_of_another_region(kms_env: Any) -> None:
+    """signed for us-east-1"""
+    boto3.client("kms", "us-east-1", endpoint_url="https://kms.eu-west-1.amazonaws.com").list_keys()
+
+
+def test_a_url_of_the_same_region(kms_env: Any) -> None:
+    boto3.client("kms", "eu-west-1", endpoint_url="https://kms.eu-west-1.amazonaws.com").list_keys()
+
+
+def test_only_helpers_match(kms_chaos: Chaos, kms_cluster: Cluster, kms_client: Any) -> None:
+    """no request matched"""
+    kms_chaos.fail_calls(delay_ms=1, service="kms,iam,sts")
+    kms_cluster.multi_region_key("us-east-1", "eu-west-1")
+    kms_client(policy={"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Action": "*", "Resource": "*"}})
+
+
+def test_the_application_matches_too(kms_chaos: Chaos, kms_cluster: Cluster, kms_client: Any) -> None:
+    kms_chaos.fail_calls(delay_ms=1)
+    kms_client().list_keys()
+    kms_cluster.multi_region_key("us-east-1")
+
+
+def test_a_hidden_fault(kms_chaos: Chaos, kms_client: Any) -> None:
+    """no request matched"""
+    kms_chaos.fail_calls(delay_ms=1)
+    kms_chaos.fail_calls("ListKeys", error="KMSInternalException")
+    kms_client().list_keys()
+
+
+def test_a_fault_of_a_command(kms_cluster: Cluster) -> None:
+    """no request matched"""
+    kms_cluster.command("local", "fail-calls", "--silence", "--operation", "Sign")
