@@ -214,14 +214,8 @@ async fn adopt(context: &Context, mut scope: Scope) -> Result<bool> {
             .into_iter()
             .flat_map(|(_, it)| it),
     );
-    if is_stale {
-        // Only what a stack of this Region declares is known to be new.
-        let before: Inventory = context.store().get(&iam_record)?.unwrap_or_default();
-        let mut known = entities.clone();
-        known.retain(|name, _| before.contains_key(name) || !declared.iam.contains_key(name));
-        context.store().put(&iam_record, &known).await?;
-    }
-    apply(&iam, &iam_record, entities, scope).await?;
+    let iam_scope = if is_stale { Scope::Nothing } else { scope };
+    apply(&iam, &iam_record, entities, iam_scope).await?;
     let mut keys = inventory::of_kms(&kms).await?;
     keys.extend(declared.kms);
     apply(&kms, &kms_record, keys, scope).await?;

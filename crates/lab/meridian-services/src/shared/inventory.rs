@@ -19,7 +19,7 @@ use crate::{
 pub(super) type Inventory = BTreeMap<String, Entry>;
 
 /// One entity or setting. An action is empty if there is nothing to do.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) create: String,
     /// Used if `create` finds that it exists.
