@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 import time
+import uuid
 
 import boto3
 import pytest
@@ -229,6 +230,23 @@ def test_a_moved_alias_edits_no_other_key_and_a_reset_does_not_hide_an_edit(bina
         assert describe("new")["Description"] == "new"
         start()
         assert describe("new")["Description"] == "edited"
+    finally:
+        cluster.end()
+
+
+def test_a_seed_disables_its_key_again_after_a_reset_to_before_the_seed(binary, tmp_path):
+    cluster, seed, key = Cluster(tmp_path / "data", regions=(HOME,), nodes=1), tmp_path / "seed.yaml", str(uuid.uuid4())
+    entry = {"Metadata": {"KeyId": key, "Enabled": False}, "BackingKeys": ["37" * 32]}
+    seed.write_text(json.dumps({"Keys": {"Symmetric": {"Aes": [entry]}}}))
+    try:
+        cluster.up()
+        kms(cluster).create_key(Tags=[{"TagKey": "_custom_id_", "TagValue": key}])
+        cluster.local("snapshot")
+        for _ in range(2):
+            cluster.down()
+            cluster.up("--seed", seed)
+            assert kms(cluster).describe_key(KeyId=key)["KeyMetadata"]["KeyState"] == "Disabled"
+            cluster.local("reset", "--confirm", "data")
     finally:
         cluster.end()
 

@@ -467,11 +467,14 @@ impl SeedKey {
 
 /// Copies the records of the applied entries, which belong to the keys of a snapshot.
 pub(crate) fn copy_records(from: &DataDir, to: &DataDir) -> Result<(), Error> {
-    let entries = std::fs::read_dir(from.aws())
-        .into_iter()
-        .flatten()
-        .flatten();
-    for entry in entries.filter(|it| it.file_name().to_string_lossy().starts_with("seed-")) {
+    let records = |dir: &DataDir| {
+        let entries = std::fs::read_dir(dir.aws()).into_iter().flatten().flatten();
+        entries.filter(|it| it.file_name().to_string_lossy().starts_with("seed-"))
+    };
+    for entry in records(to).filter(|it| !from.aws().join(it.file_name()).exists()) {
+        std::fs::remove_file(entry.path()).map_err(io_error("remove", &entry.path()))?;
+    }
+    for entry in records(from) {
         let record = kms_os::file::read(&entry.path()).map_err(io_error("read", &entry.path()))?;
         let copy = to.aws().join(entry.file_name());
         // A reset seldom has to wait for this write.
