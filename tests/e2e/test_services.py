@@ -157,11 +157,14 @@ class TestS3:
         with cloud.without_region(FAR):
             s3.put_object(Bucket=source, Key="a-deleted", Body=b"x")
             s3.delete_objects(Bucket=source, Delete={"Objects": [{"Key": "a-deleted"}], "Quiet": True})
+            version = s3.put_object(Bucket=source, Key="a-gone", Body=b"x")["VersionId"]
+            s3.delete_object(Bucket=source, Key="a-gone", VersionId=version)
             s3.put_object(Bucket=source, Key="a", Body=b"x", Tagging="a=b", ServerSideEncryption="AES256")
             self.wait_status(s3, source, "a", "PENDING")
         self.wait_status(s3, source, "a", "COMPLETED")
         assert [it["Key"] for it in s3.list_objects_v2(Bucket=target)["Contents"]] == ["a"]
         assert s3.get_object_tagging(Bucket=target, Key="a")["TagSet"] == [{"Key": "a", "Value": "b"}]
+        assert target not in str(cloud.cluster.status()["services"]["replication_failures"])
 
 
 class TestSecretsManager:

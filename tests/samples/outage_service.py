@@ -321,9 +321,10 @@ class Service:
             encryption = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": ALIAS} if has_key else {}
             self.client("s3", region).put_object(Bucket=region, Key=name, Body=blob, **encryption)
         elif self.design.store == "secrets":
-            # Only the setup's record gets a replica.
-            replicas = {"AddReplicaRegions": [{"Region": SPARE}]} if name == "old" else {}
-            self.client("secretsmanager", region).create_secret(Name=name, SecretString=blob.hex(), **replicas)
+            # During the outage, the replica fails without an error, and nobody tries again.
+            replicas = [{"Region": it} for it in REGIONS if it != region]
+            secrets = self.client("secretsmanager", region)
+            secrets.create_secret(Name=name, SecretString=blob.hex(), AddReplicaRegions=replicas)
         elif self.design.store == "table":
             self.client("dynamodb", region).put_item(TableName=TABLE, Item={"name": {"S": name}, "blob": {"B": blob}})
         else:

@@ -121,6 +121,11 @@ impl Call {
 
     /// Returns the bucket, table, parameter, secret or queue that the request names.
     pub fn resource(&self) -> Option<String> {
+        Some(resource_name(&self.resource_id()?).to_owned())
+    }
+
+    /// Like [`Self::resource`], but as the request has it, which may be an ARN.
+    fn resource_id(&self) -> Option<String> {
         const MEMBERS: [&str; 11] = [
             "/TableName",
             "/TransactItems/0/Put/TableName",
@@ -148,7 +153,7 @@ impl Call {
 
     /// For a write that has succeeded, returns the other Regions that get a copy.
     pub async fn copied_to(&self) -> Option<BTreeSet<Region>> {
-        let name = self.resource()?;
+        let name = self.resource_id()?;
         let regions = match (self.service(), self.operation()) {
             ("s3", "PutObject" | "PostObject" | "CopyObject" | "CompleteMultipartUpload") => {
                 services::s3::replication::destinations(self).await
@@ -157,6 +162,9 @@ impl Call {
                 services::dynamodb::replica_regions(&self.context, &name).await
             }
             ("secretsmanager", "CreateSecret" | "PutSecretValue" | "UpdateSecret") => {
+                let input: Value = serde_json::from_slice(&self.body).ok()?;
+                // A change of its description alone leaves no data behind.
+                input.get("SecretString").or(input.get("SecretBinary"))?;
                 services::secrets_manager::replica_regions(&self.context, &name).await
             }
             ("ssm", "PutParameter") | ("sqs", "SendMessage" | "SendMessageBatch") => {
@@ -510,4 +518,41 @@ fn describes_body(header: &str) -> bool {
         header,
         "content-length" | "content-md5" | "x-amz-content-sha256" | "x-amz-crc32"
     )
+}
+
+/// A program may write a secret, table or parameter by its name, and read it by its ARN.
+fn resource_name(id: &str) -> &str {
+    let resource = id
+        .strip_prefix("arn:")
+        .and_then(|arn| arn.splitn(5, ':').nth(4));
+    match resource.and_then(|it| it.split_once([':', '/'])) {
+        Some(("secret", name)) => match name.rsplit_once('-') {
+            // A complete ARN ends with six random characters.
+            Some((name, suffix)) if suffix.len() == 6 => name,
+            _ => name,
+        },
+        Some(("table", name)) => name,
+        Some(("parameter", name)) if !name.contains('/') => name,
+        Some(("parameter", _)) => resource.map_or(id, |it| it.trim_start_matches("parameter")),
+        _ => id,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_arn_and_a_name_are_one_resource() {
+        for (resource, name) in [
+            ("secret:prod/db-login-Ab12Cd", "prod/db-login"),
+            ("secret:prod/db-login", "prod/db-login"),
+            ("table/orders", "orders"),
+            ("parameter/flag", "flag"),
+            ("parameter/prod/flag", "/prod/flag"),
+        ] {
+            assert_eq!(resource_name(&format!("arn:aws:s:r:1:{resource}")), name);
+            assert_eq!(resource_name(name), name);
+        }
+    }
 }

@@ -64,6 +64,9 @@ impl EvidenceCollector {
         evidence.lock().max_delay_ms = recording.started_ms - asked_ms + 1;
         let recording = Arc::new(recording);
         evidence.lock().is_shared = !ground.is_temporary();
+        let report = control::report(dir).await.map_err(|it| it.explain())?;
+        let counts = report.services.map(|it| it.replication_failures);
+        evidence.lock().replication_counts = counts.unwrap_or_default();
         let poller = tokio::spawn(recording.clone().keep_collecting(evidence.clone()));
         let operator = Operator::of_cluster(dir)
             .map_err(|_| "the cluster's operator certificate cannot be read")?;

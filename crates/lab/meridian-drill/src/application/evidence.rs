@@ -46,11 +46,12 @@ pub struct GatewayEvidence {
     /// Its writes during a loss that no lost Region gets a copy of, one for each bucket or table.
     #[serde(default)]
     pub(super) stranded_writes: Vec<RequestTarget>,
-    /// S3's failures to replicate, by destination and reason, and whether a Region had been lost.
+    /// S3's failures to replicate during the drill.
     #[serde(default)]
-    pub(super) failed_replications: BTreeMap<String, bool>,
+    pub(super) failed_replications: Vec<FailedReplication>,
+    /// The cluster's counts of those, which may include failures from before the drill.
     #[serde(skip)]
-    replication_counts: Option<BTreeMap<String, u64>>,
+    pub(super) replication_counts: BTreeMap<String, u64>,
     /// Whether its settings name the global STS endpoint.
     pub(super) has_global_sts: bool,
     /// Why its check may be independent of what it reads at its start.
@@ -85,6 +86,15 @@ pub struct GatewayEvidence {
 #[derive(Clone, Default)]
 pub struct SharedEvidence(Arc<Mutex<GatewayEvidence>>);
 
+/// One reason for which S3 could not replicate to one bucket.
+#[derive(Debug, Clone, Serialize)]
+#[cfg_attr(test, derive(serde::Deserialize))]
+pub(super) struct FailedReplication {
+    pub(super) bucket: String,
+    pub(super) reason: String,
+    pub(super) is_after_loss: bool,
+}
+
 impl GatewayEvidence {
     /// Notes until when the requests with this app id are a runbook's. A process that outlives its
     /// command is taken for the restarted application.
@@ -116,17 +126,20 @@ impl GatewayEvidence {
 
     /// Notes the cluster's counts of failed replications, once none is pending.
     pub fn note_replication(&mut self, counts: BTreeMap<String, u64>) {
-        let earlier = self.replication_counts.replace(counts.clone());
-        // A shared cluster may have had failures before the drill.
-        let Some(earlier) = earlier.or_else(|| (!self.is_shared).then(BTreeMap::new)) else {
-            return;
-        };
-        for (failure, count) in counts {
-            if earlier.get(&failure) != Some(&count) {
-                self.failed_replications
-                    .entry(failure)
-                    .or_insert(!self.losses.is_empty());
+        for (name, count) in counts {
+            // The cluster counts them as `BUCKET: REASON`.
+            let (bucket, reason) = name.split_once(": ").unwrap_or((&name, ""));
+            let mut known = self.failed_replications.iter();
+            if self.replication_counts.get(&name) != Some(&count)
+                && !known.any(|it| it.bucket == bucket && it.reason == reason)
+            {
+                self.failed_replications.push(FailedReplication {
+                    bucket: bucket.to_owned(),
+                    reason: reason.to_owned(),
+                    is_after_loss: !self.losses.is_empty(),
+                });
             }
+            self.replication_counts.insert(name, count);
         }
     }
 

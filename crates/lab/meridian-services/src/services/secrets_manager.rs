@@ -369,10 +369,20 @@ async fn update_replicas(context: &Context, arn: &str, version: &str) -> Result<
     Ok(())
 }
 
-/// Returns the Regions in which the secret has a replica.
+/// Returns the Regions in which the secret has a replica. One whose creation failed has no key.
 pub(crate) async fn replica_regions(context: &Context, id: &str) -> Result<BTreeSet<Region>> {
-    let replicas = load(context, describe(context, id).await?.text("ARN"))?.replicas;
-    replicas.keys().map(|name| parse_region(name)).collect()
+    let description = describe(context, id).await?;
+    let arn = description.text("ARN");
+    let mut regions = BTreeSet::new();
+    for region in load(context, arn)?.replicas.keys() {
+        if load(context, &replica_arn(arn, region))?
+            .replica_key
+            .is_some()
+        {
+            regions.insert(parse_region(region)?);
+        }
+    }
+    Ok(regions)
 }
 
 async fn remove_replicas(call: &Call, input: &Value) -> Reply {

@@ -33,17 +33,18 @@ impl Judgement {
             self.judge_setup_data(run, evidence, &report);
             self.judge_signatures(run, &report);
         }
-        for (failure, is_after_loss) in &evidence.failed_replications {
-            let claim = if *is_after_loss {
-                Claim::Return
-            } else {
-                Claim::EarlierData
+        for failure in &evidence.failed_replications {
+            if run.accepts(&[failure.bucket.clone()].into()) {
+                continue;
+            }
+            let claim = match failure.is_after_loss {
+                true => Claim::Return,
+                false => Claim::EarlierData,
             };
-            let seen = ReplicationFailed(failure.clone());
+            let seen = ReplicationFailed(failure.bucket.clone(), failure.reason.clone());
             self.object(claim, Failed, &seen);
-            self.add_finding(
-                CauseFound::new(FailureCause::FailedReplication, seen).about([failure]),
-            );
+            let finding = CauseFound::new(FailureCause::FailedReplication, seen);
+            self.add_finding(finding.about([&failure.bucket]));
         }
         self.judge_data_target(run, evidence);
         for name in &run.plan.accept_unreadable {
@@ -51,7 +52,8 @@ impl Judgement {
             let mut resources = evidence
                 .stranded_writes
                 .iter()
-                .filter_map(|it| it.key.as_ref());
+                .filter_map(|it| it.key.as_ref())
+                .chain(evidence.failed_replications.iter().map(|it| &it.bucket));
             if !resources.any(|it| it == name)
                 && !keys
                     .iter()

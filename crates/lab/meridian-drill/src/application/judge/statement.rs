@@ -229,7 +229,7 @@ pub(crate) enum Statement {
     OutageWritesUnreadable(Regions, Obstacle),
     NotReplicated(Box<RequestTarget>, Regions),
     /// The destination and the reason.
-    ReplicationFailed(String),
+    ReplicationFailed(String, String),
     NeedsRestartAtHome(Box<Self>),
     ServedAfterReturn {
         was_restarted: bool,

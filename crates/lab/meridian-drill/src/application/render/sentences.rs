@@ -329,7 +329,9 @@ pub(super) fn sentence(statement: &Statement) -> String {
         NoReturn => {
             "The Region did not return; add a step that brings it back, or --waive return".into()
         }
-        ReplicationFailed(failure) => format!("S3 could not replicate an object to {failure}"),
+        ReplicationFailed(bucket, reason) => {
+            format!("S3 could not replicate an object to {bucket}: {reason}")
+        }
         NotServing => "it did not serve".into(),
         OutageWritesUnchecked(lost) => format!(
             "Some of what it wrote during the outage could not be checked in {}; let your --check \

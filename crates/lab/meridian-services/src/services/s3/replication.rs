@@ -340,8 +340,11 @@ impl Job {
         }
         let request = own_request(Request::get(self.source.uri("")), full(""))?;
         let (mut source, data) = origin.send(request).await?.into_parts();
-        if !source.status.is_success() {
-            return Err(failure(404, "SrcObjectNotFound"));
+        match source.status.as_u16() {
+            200 => {}
+            // The version was deleted while it waited, so nothing is left to copy.
+            404 => return Ok(()),
+            status => return Err(failure(status, "SrcGetObjectFailed")),
         }
         let encryption = match (
             Encryption::read(&source.headers)?,
