@@ -44,6 +44,28 @@ def test_a_child_keeps_what_the_test_chose(kms_env: Any) -> None:
     assert output.split() == ["eu-west-1", SHELL["STAND_IN"]]
 
 
+def test_a_child_gets_no_second_region(kms_env: Any) -> None:
+    env = {"AWS_DEFAULT_REGION": "eu-west-1"}
+    assert subprocess.check_output("echo $AWS_REGION $AWS_DEFAULT_REGION", shell=True, env=env) == b"eu-west-1\n"
+
+
+def test_a_traceback_does_not_show_the_environment(kms_env: Any) -> None:
+    with pytest.raises(FileNotFoundError) as error:
+        subprocess.run("/missing", check=True)
+    assert error.traceback[-1].locals["env"] is None
+
+
+def test_a_spawned_worker_keeps_what_the_test_chose(kms_env: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "111111111111")
+    account = "__import__('boto3').Session(profile_name={!r}).client('sts').get_caller_identity()['Account']"
+    with multiprocessing.get_context("spawn").Pool(1) as pool:
+        assert pool.map(eval, map(account.format, [None, "dev"])) == ["111111111111", "000000000000"]
+
+
+def test_a_map_prepares_its_worker_once_per_chunk(kms_env: Any) -> None:
+    assert POOL.map_async(abs, range(200_000)).get(20)
+
+
 def test_workers_from_before_the_test(kms_fresh: FreshKms) -> None:
     results = [*EXECUTOR.map(create_keys, [0]), POOL.apply(create_keys)]
     results += [result for run in (POOL.map, POOL.imap, POOL.imap_unordered) for result in run(create_keys, [0])]

@@ -8,6 +8,7 @@ from typing import Any
 
 import boto3
 import pytest
+from botocore.config import Config
 from pytest_meridian import Chaos, Cluster
 
 CHILD = [sys.executable, "-c", "import boto3; boto3.client('kms').list_keys()"]
@@ -36,6 +37,14 @@ def test_explicit_regions(kms_chaos: Chaos, kms_client: Any) -> None:
     kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
     boto3.client("kms", "us-east-1").list_keys()
     kms_client().list_keys()
+
+
+def test_a_failover_after_a_scan_of_the_environment(kms_chaos: Chaos) -> None:
+    assert dict(os.environ)
+    kms_chaos.kill("eu-west-1")
+    with pytest.raises(Exception, match="ServiceUnavailable"):
+        boto3.client("kms", "eu-west-1", config=Config(retries={"max_attempts": 0})).list_keys()
+    boto3.client("kms", "us-east-1").list_keys()
 
 
 def test_a_chosen_default(kms_chaos: Chaos, monkeypatch: pytest.MonkeyPatch) -> None:

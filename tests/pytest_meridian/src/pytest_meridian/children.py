@@ -20,7 +20,10 @@ def cover_children(monkeypatch: pytest.MonkeyPatch, lead: Callable[[Environment]
 
     def popen(create: Callable[..., None], *args: Any, **kwargs: Any) -> None:
         call = inspect.signature(create).bind(*args, **kwargs)
-        call.arguments["env"] = lead(copy_environment(call.arguments.get("env")))
+        env = copy_environment(call.arguments.get("env"))
+        # Only if it differs, because pytest prints the arguments of a call that fails, and variables hold secrets.
+        if (led := lead(env)) != env:
+            call.arguments["env"] = led
         create(*call.args, **call.kwargs)
 
     def spawn(start: Callable[..., Any], path: Any, argv: Any, env: Any, **options: Any) -> Any:
@@ -40,9 +43,13 @@ def cover_workers(monkeypatch: pytest.MonkeyPatch, lead: Callable[[Any], Any]) -
     def apply(send: Callable[..., Any], pool: Any, func: Any, *args: Any, **kwargs: Any) -> Any:
         return send(pool, func if isinstance(pool, ThreadPool) else lead(func), *args, **kwargs)
 
+    def generate(tasks: Callable[..., Any], pool: Any, job: Any, func: Any, *args: Any) -> Any:
+        return tasks(pool, job, func if isinstance(pool, ThreadPool) else lead(func), *args)
+
     wrap(monkeypatch, ProcessPoolExecutor, "submit", submit)
-    for name in ("apply_async", "_map_async", "imap", "imap_unordered"):
-        wrap(monkeypatch, Pool, name, apply)
+    wrap(monkeypatch, Pool, "apply_async", apply)
+    # All kinds of `map` pass it the function for a whole chunk.
+    wrap(monkeypatch, Pool, "_guarded_task_generation", generate)
 
 
 def copy_environment(env: Any = None) -> Environment:

@@ -67,9 +67,13 @@ class DefaultRegion:
         faulted = cluster.faulted_regions.intersection(chosen or [default, *self._displaced_regions, *of_profiles])
         if faulted - {default} and not chosen:
             # Nothing shows where another process got its Region from. A caller with a dot is a service.
-            seen = collections.Counter(call["region"] for call in cluster.calls() if "." not in call["caller"])
+            calls = [call for call in cluster.calls() if "." not in call["caller"]]
+            seen = collections.Counter(call["region"] for call in calls)
             of_children = (seen - self.sent).keys()
-            if (reads and default in seen) or (default in of_children and not faulted & of_children):
+            # A read may be a scan of all variables, so it proves nothing against a program that has met the fault.
+            met = {call["region"] for call in calls if call["fault"] or (call["status"] or 500) >= 500}
+            is_read = reads and default in seen and not faulted & met
+            if is_read or (default in of_children and not faulted & of_children):
                 used.add(default)
         return [
             f"the test has a fault in {target}, but its program has taken {region} for the default Region, so the fault"

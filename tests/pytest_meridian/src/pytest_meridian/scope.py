@@ -160,6 +160,9 @@ class Scope:
         if KMS_ENDPOINT in kept or env.get(KMS_ENDPOINT) == changes[KMS_ENDPOINT]:
             # It was made during the test, so even a value that is missing or equals the shell's is a choice.
             kept |= {*KEY_VARIABLES, *REGION_VARIABLES}
+        if kept.intersection(REGION_VARIABLES):
+            # Most SDKs would prefer the cluster's AWS_REGION to the test's AWS_DEFAULT_REGION.
+            kept.update(REGION_VARIABLES)
         key, token = env.get("AWS_ACCESS_KEY_ID"), env.get("AWS_SESSION_TOKEN")
         if KMS_ENDPOINT not in kept and self.redirection.is_placeholder(key, token):
             kept -= {*KEY_VARIABLES, "AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN"}
@@ -170,7 +173,7 @@ class Scope:
         destination, env = self.redirection.destination, self._lead(copy_environment())
         changes = {name: env.get(name) for name in [*self._changes(self._variables(), env), "no_proxy", "NO_PROXY"]}
         fields = {name: getattr(destination, name, None) for name in Destination.__annotations__}
-        picklable = types.SimpleNamespace(**fields) if destination else None
+        picklable = types.SimpleNamespace(**fields | {"variables": self._variables()}) if destination else None
         return functools.partial(_run_task, self.kind, picklable, set(cluster_endpoints), changes, task)
 
     def _variables(self) -> dict[str, str]:
@@ -264,6 +267,8 @@ def _run_task(
     with Scope.hold() as scope, pytest.MonkeyPatch.context() as monkeypatch, as_assertion():
         # A worker that was forked during a test has a copy of that test's scope.
         scope.kind, scope.clusters, scope._refusals, scope.redirection.find_destination = kind, [], [], lambda: None
+        # One that was spawned during a test has taken that test's variables for the shell's.
+        scope.shell -= set(changes.items())
         cluster_endpoints.update(endpoints)
         scope.lead_to(destination)
         _apply(changes, monkeypatch)
