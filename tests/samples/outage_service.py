@@ -55,6 +55,7 @@ LIBRARIES = {name: choices | {"library": [name], "session": ["none"]} for name, 
 CORRECT: dict[str, dict[str, list[Any]]] = {
     "plain": {},
     "bucket": {"store": ["bucket"], "setting": ["secret"]},
+    "secret-versions": {"store": ["files"], "setting": ["rewritten-secret"]},
     "table": {"store": ["table"], "setting": ["parameter"]},
     "cache": {"cache_s": [14]},
     "session": {"session": ["renewed"]},
@@ -117,6 +118,10 @@ def setup(design: Design) -> None:
             session.client("ssm", region).put_parameter(Name=NAME, Type="String", Value="orders")
         elif design.setting == "secret":
             session.client("secretsmanager", region).create_secret(Name=NAME, SecretString="orders")
+    if design.setting == "rewritten-secret":
+        # Its primary is in the spare Region, so it can be written throughout the outage.
+        secrets = session.client("secretsmanager", SPARE)
+        secrets.create_secret(Name=NAME, SecretString="orders", AddReplicaRegions=[{"Region": HOME}])
     if design.store == "bucket":
         create_buckets(design, session)
     elif design.store == "table":
@@ -316,6 +321,8 @@ class Service:
 
     def put(self, region: str, name: str, blob: bytes) -> None:
         region = self.design.place("store", region)
+        if self.design.setting == "rewritten-secret":
+            self.client("secretsmanager", SPARE).put_secret_value(SecretId=NAME, SecretString=name)
         if self.design.store == "bucket":
             has_key = self.design.at_home == "replica-key"
             encryption = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": ALIAS} if has_key else {}

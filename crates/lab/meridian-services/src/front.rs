@@ -61,6 +61,11 @@ pub trait Cluster: Send + Sync {
     /// Returns `false` if a request to the Region would have to add it first.
     fn has_region(&self, region: &Region) -> bool;
 
+    /// Returns `true` while a drill takes all services of the Region away.
+    fn has_outage(&self, _: &Region) -> bool {
+        false
+    }
+
     /// Returns the cluster to its snapshot.
     fn reset(&self) -> BoxFuture<'_, io::Result<()>>;
 }

@@ -60,7 +60,7 @@ impl Entry {
         self.fault.times != Some(0) && self.meter.lasted().is_none()
     }
 
-    /// Whether the fault fires on the next request that it selects, regardless of time and chance.
+    /// Whether the fault fires on the next request that it selects, for as long as it is active.
     fn is_certain(&self) -> bool {
         let fault = &self.fault;
         fault.share_ppm == Share::ALL.ppm && fault.skip.is_none() && fault.flap_ms.is_none()

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Gateway, refusal, route, strangers::Client};
 use crate::{
-    call_fault::Disconnected,
+    call_fault::{Disconnected, Outcome},
     control,
     error::Error,
     identities,
@@ -201,6 +201,14 @@ impl meridian_services::Cluster for GatewayLink {
         self.gateway
             .upgrade()
             .is_some_and(|it| it.pools().contains_key(region))
+    }
+
+    fn has_outage(&self, region: &Region) -> bool {
+        self.gateway.upgrade().is_some_and(|gateway| {
+            let fault = gateway.shared_fault(region);
+            gateway.is_lost(region)
+                || fault.is_some_and(|it| !matches!(it.outcome, Outcome::Delay { .. }))
+        })
     }
 
     fn reset(&self) -> BoxFuture<'_, io::Result<()>> {

@@ -332,7 +332,7 @@ async fn encrypt_replica(
     key: &str,
     plaintexts: &[(&str, String)],
 ) -> Result<(DataKey, Vec<DataKey>)> {
-    let context = context.in_region(arn_region(arn)).await?;
+    let context = in_replica_region(context, arn_region(arn)).await?;
     let trial = context
         .kms()
         .generate(key, encryption_context(arn, "RequestToValidateKeyAccess"))
@@ -349,6 +349,16 @@ async fn encrypt_replica(
     Ok((trial, data_keys))
 }
 
+/// AWS replicates in the background, so the writer must not wait for a lost Region.
+async fn in_replica_region(context: &Context, name: &str) -> Result<Context> {
+    let region = parse_region(name)?;
+    if context.front.cluster.has_outage(&region) {
+        let reason = "it has an outage".into();
+        return Err(Error::RegionDown { region, reason });
+    }
+    context.in_region(name).await
+}
+
 async fn update_replicas(context: &Context, arn: &str, version: &str) -> Result<()> {
     for (region, mut replica) in load(context, arn)?.replicas {
         let target = replica_arn(arn, &region);
@@ -356,7 +366,7 @@ async fn update_replicas(context: &Context, arn: &str, version: &str) -> Result<
             continue;
         }
         let replicated = async {
-            let context = context.in_region(&region).await?;
+            let context = in_replica_region(context, &region).await?;
             save_version(
                 &context,
                 generate(&context, &target, version, &replica.key).await?,
