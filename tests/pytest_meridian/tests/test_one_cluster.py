@@ -20,6 +20,7 @@ AIOBOTOCORE = (
     "typing_extensions==4.16.0 wrapt==2.5.2 yarl==1.25.1"
 )
 CLOCKS = "freezegun==1.5.5 time-machine==3.6.0"
+POOLS = "joblib==1.6.0 loky==3.7.0 cloudpickle==3.1.3"
 
 
 @pytest.fixture
@@ -485,6 +486,19 @@ def test_ordinary_suites_reach_the_cluster(pytester, clocks, aws, monkeypatch, t
     (tmp_path / ".aws/config").write_text((tmp_path / "config").read_text().replace("profile work", "default"))
     run_inner(pytester, "inner_ordinary.py")
     assert aws == [] and not (tmp_path / "login").exists()
+
+
+@pytest.fixture(scope="module")
+def pools():
+    emulator.install(POOLS, settings.ROOT / "target" / "pools")
+    return settings.ROOT / "target" / "pools"
+
+
+def test_reused_workers_and_children_follow_the_running_test(pytester, pools, aws, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", str(pools), prepend=os.pathsep)
+    monkeypatch.setenv("AWS_MAX_ATTEMPTS", "1")
+    run_inner(pytester, "inner_workers.py")
+    assert aws == []
 
 
 def test_a_fault_that_has_tested_nothing_fails_its_test(pytester, aws):

@@ -187,7 +187,8 @@ class Chaos:
         return self.inject("fail-calls", **named | {"share": f"{share_percent}%"} | options)
 
     def eventual_consistency(self, **options: object) -> int | None:
-        """Hides recent changes as AWS may: `delay="5s"`, `requests=1`, `alternate=True`."""
+        """Hides recent changes as AWS may: `delay="5s"`, `requests=1`, `alternate=True`.
+        It may have no hits, because a program that waits or passes a grant token never misses a change."""
         return self.inject("eventual-consistency", **options)
 
     def faults(self) -> list[str]:

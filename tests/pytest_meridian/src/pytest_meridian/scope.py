@@ -11,7 +11,8 @@ from typing import Any, ClassVar, NoReturn
 import boto3
 import pytest
 
-from pytest_meridian.children import Environment, copy_environment, cover_children, cover_workers
+from pytest_meridian import children
+from pytest_meridian.children import Environment, copy_environment
 from pytest_meridian.cluster import CREDENTIALS, Cluster, ClusterError
 from pytest_meridian.default_region import REGION_VARIABLES, DefaultRegion
 from pytest_meridian.profiles import CONFIG, Profiles
@@ -45,6 +46,8 @@ class Scope:
     """Lasts for a test that uses Meridian, or for a `with mock_kms()` block. Those that overlap share one scope."""
 
     current: ClassVar["Scope | None"] = None
+    #: The variables that any test has set or removed in a worker.
+    _led_names: ClassVar[set[str]] = set()
 
     def __init__(self) -> None:
         self.kind: ClusterKind | None = None
@@ -62,8 +65,9 @@ class Scope:
         self._profiles.add_files(except_those_of={})
         self._default_region = DefaultRegion(self._patches, self._profiles)
         self.note_request = self._default_region.note_request
-        cover_children(self._patches, self._lead)
-        cover_workers(self._patches, self._lead_task)
+        children.cover_children(self._patches, self._lead)
+        children.cover_workers(self._patches, self._lead_task)
+        children.cover_reused_workers(self._patches, Scope._lead_worker)
         sign_with_real_time(self._patches)
         share_caches(self._patches)
 
@@ -136,7 +140,7 @@ class Scope:
         keeps its own changes to it, or restores it, after the test has ended."""
         self.shell |= copy_environment().items()
         self._profiles.add_files(except_those_of=self.environment)
-        # For `os.system` and `multiprocessing`, which take no environment that `_lead` could change.
+        # For `os.execv` and native code, which take no environment that `_lead` could change.
         changes = self._changes(self._variables(), os.environ)
         _export(changes)
         try:
@@ -169,9 +173,22 @@ class Scope:
         led = env | {name: value for name, value in changes.items() if name not in kept}
         return {name: value for name, value in led.items() if value is not None}
 
+    @classmethod
+    def _lead_worker(cls, task: Callable[..., Any] | None = None) -> Any:
+        if scope := cls.current:
+            cls._led_names.update(changes := scope._worker_changes())
+            return children.with_variables(None if task is None else scope._lead_task(task), changes)
+        # Only a worker that still has an earlier test's cluster gets the present variables.
+        changes = {name: os.environ.get(name) for name in cls._led_names}
+        return children.with_variables(task, changes, only_with={*cluster_endpoints, *NO_CLUSTER.values()})
+
+    def _worker_changes(self) -> dict[str, str | None]:
+        env = self._lead(copy_environment())
+        names = [*self._changes(self._variables(), env), *self._led_names, "no_proxy", "NO_PROXY"]
+        return {name: env.get(name) for name in names}
+
     def _lead_task(self, task: Callable[..., Any]) -> Callable[..., Any]:
-        destination, env = self.redirection.destination, self._lead(copy_environment())
-        changes = {name: env.get(name) for name in [*self._changes(self._variables(), env), "no_proxy", "NO_PROXY"]}
+        destination, changes = self.redirection.destination, self._worker_changes()
         fields = {name: getattr(destination, name, None) for name in Destination.__annotations__}
         picklable = types.SimpleNamespace(**fields | {"variables": self._variables()}) if destination else None
         return functools.partial(_run_task, self.kind, picklable, set(cluster_endpoints), changes, task)
@@ -272,6 +289,8 @@ def _run_task(
         cluster_endpoints.update(endpoints)
         scope.lead_to(destination)
         _apply(changes, monkeypatch)
+        # The next task would take a session of this one for older than the test, and replace its credentials.
+        monkeypatch.setattr(boto3, "DEFAULT_SESSION", boto3.DEFAULT_SESSION)
         result = task(*args, **kwargs)
         scope.check()
         return result
