@@ -202,7 +202,7 @@ fn list(args: &ListArgs) -> Result<(), Error> {
     if args.json {
         let entries = all
             .iter()
-            .map(|drill| json!({ "name": drill.name, "description": drill.description }));
+            .map(|drill| json!({ "name": drill.name, "description": drill.description, "needs_application": drill.aws_rules }));
         say!("{}", json!({ "drills": entries.collect::<Vec<_>>() }));
     } else {
         let mut table = Table::new("", &[Left]);
