@@ -153,7 +153,7 @@ def test_explain_rebuilds_a_denied_request_from_its_event(own, ann, payments):
     assert "the request has `red" in result.stdout and "\x1b" not in result.stdout
     changed = run(own, "authz", "explain", event, "--encryption-context", "tenant=blue")
     assert changed.stdout.startswith("allowed") and "the recorded request was denied" in changed.stderr
-    assert "not a KMS request that a policy denied" in run(own, "authz", "explain", last_event(own, "Encrypt")).stderr
+    assert "not a request that a policy denied" in run(own, "authz", "explain", last_event(own, "Encrypt")).stderr
     assert "no retained audit record" in run(own, "authz", "explain", uuid.uuid4()).stderr
 
 

@@ -49,6 +49,19 @@ impl kms_policy::Grants for GrantsOn<'_> {
 }
 
 impl GrantsOn<'_> {
+    /// Returns a grant of the caller that has the action, whatever its constraints say.
+    pub(crate) fn with_action(&self, action: &str) -> Option<GrantId> {
+        let operation: GrantOperation = action.strip_prefix("kms:")?.parse().ok()?;
+        let names = principal::names_of(self.caller);
+        let mut grants = self.view.grants_of(self.key.id, None);
+        let found = grants.find(|grant| {
+            let grantee = grant.terms.grantee.stable_id();
+            grant.terms.operations.contains(&operation)
+                && names.iter().any(|name| name.stable_id() == grantee)
+        });
+        found.map(|grant| grant.id)
+    }
+
     fn find(&self, operation: GrantOperation, steps: &Steps) -> Option<GrantId> {
         let Self { view, key, .. } = self;
         // Most keys have no grant: for them nothing is compared.

@@ -53,7 +53,9 @@ pub use credentials::{OpenedToken, open_session_token, seal_session_token};
 pub use error::IamError;
 pub use events::{Lookup, LookupAttribute, LookupFault};
 pub use params::Params;
+pub(crate) use resource::describe as describe_resource;
 pub use trust::roles_open_to_any_tenant;
+pub(crate) use trust::target;
 pub use web_identity::{TokenClaims, web_identity};
 
 /// A result as a tree; the Query protocol writes it as XML.

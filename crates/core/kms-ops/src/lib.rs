@@ -35,8 +35,12 @@ pub use answers::{
     response_elements::key_metadata_elements,
 };
 pub use authorization::{
-    explain, key_policy::default_policy, key_states::StateName, principals::managed_policy,
-    shown_policy::shown_key_policy, successor,
+    explain,
+    key_policy::default_policy,
+    key_states::{StateName, state_allows},
+    principals::managed_policy,
+    shown_policy::shown_key_policy,
+    successor,
 };
 pub use cryptography::{
     algorithm::Algorithms,

@@ -46,7 +46,7 @@ pub struct Question {
     /// The action, such as Decrypt or kms:Decrypt.
     #[arg(long, required_unless_present = "event_id")]
     action: Option<String>,
-    /// A key id, ARN or alias, with or without `alias/`. Omit it for an action that uses no key.
+    /// A key id, ARN or alias, with or without `alias/`. For IAM and STS, the ARN of the resource.
     #[arg(long)]
     key: Option<String>,
     /// One pair of the request's encryption context. May be repeated.
@@ -106,6 +106,7 @@ pub async fn run(command: &AuthzCommand) -> Result<(), Failure> {
         principal: question.principal.clone().unwrap_or(recorded.principal),
         action: question.action.clone().unwrap_or(recorded.action),
         key: question.key.clone().or(recorded.key),
+        alias: recorded.alias,
         context: question.conditions(recorded.context),
         suppose,
     };
@@ -188,6 +189,9 @@ fn print(reply: &messages::ExplainReply) {
         reply.resource
     );
     say!("because {}", reply.reason);
+    for assumption in &reply.assumptions {
+        say!("assuming that {}", escape_text(assumption));
+    }
     for policy in &reply.policies {
         say!("{} policy `{}`", policy.source, policy.name);
         for (statement, number) in policy.statements.iter().zip(1..) {
@@ -211,6 +215,7 @@ fn as_json(reply: &messages::ExplainReply) -> Value {
             "effect": s.effect,
             "applies": s.missed.is_none(),
             "missed": s.missed,
+            "misses_condition": s.misses_condition,
         })
     };
     let policy = |p: &messages::PolicyTrace| {
@@ -222,6 +227,10 @@ fn as_json(reply: &messages::ExplainReply) -> Value {
         "resource": reply.resource,
         "allowed": reply.allowed,
         "reason": reply.reason,
+        "region": reply.region,
+        "action": reply.action,
+        "assumptions": reply.assumptions,
+        "key_policy_can_allow": reply.key_policy_can_allow,
         "policies": reply.policies.iter().map(policy).collect::<Vec<_>>(),
     })
 }

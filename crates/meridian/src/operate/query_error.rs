@@ -47,9 +47,9 @@ pub enum EventError {
          tail` says which"
     )]
     IncompleteSearch(String),
-    /// The request succeeded, failed for another reason, or went to another service.
+    /// The request succeeded, or failed for another reason.
     #[error(
-        "event `{0}` is not a KMS request that a policy denied; describe the request with \
+        "event `{0}` is not a request that a policy denied; describe the request with \
          --principal, --action and --key instead"
     )]
     NotADenial(String),

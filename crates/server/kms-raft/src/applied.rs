@@ -1,7 +1,7 @@
 use crate::applied_changes::{self, AppliedChanges};
 use crate::snapshot_format::{self, SnapshotError};
 use crate::{Checkpoint, Entry, LeaderId, LogId, Peer, StoredMembership};
-use kms_state::{Outcome, State};
+use kms_state::{Command, Outcome, State};
 use kms_types::NodeId;
 use openraft::{EntryPayload, Membership, vote::RaftLeaderId};
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,9 @@ pub struct Applied {
     pub ticked_at: Option<Instant>,
     /// The last checkpoint that this process has applied.
     pub checkpoint: Option<Arc<Checkpoint>>,
+    /// Grows with each entry that may change a key or an identity, so that a reader can tell when
+    /// to read again. It includes the time, because a local cluster's reset reuses indexes.
+    pub revision: u64,
 }
 
 impl Applied {
@@ -36,6 +39,7 @@ impl Applied {
             index,
             log_id: mark.log_id,
             membership: mark.membership,
+            revision: index.wrapping_add(state.region_time().as_millis()),
             state,
             ticked_at: None,
             checkpoint: None,
@@ -64,8 +68,7 @@ impl Applied {
             log_id: Some(log_id),
             membership: StoredMembership::new(Some(log_id), membership),
             state,
-            ticked_at: None,
-            checkpoint: None,
+            ..Self::default()
         }
     }
 
@@ -96,6 +99,10 @@ impl Applied {
                 let outcome = self.state.apply(self.index, &proposal);
                 if let Some(checkpoint) = Checkpoint::after_entry(self.index, before, &self.state) {
                     self.checkpoint = Some(Arc::new(checkpoint));
+                }
+                if !is_routine(&proposal.command) {
+                    let now = self.state.region_time();
+                    self.revision = self.index.wrapping_add(now.as_millis());
                 }
                 outcome
             }
@@ -142,6 +149,19 @@ impl Applied {
             membership: self.membership.clone(),
         }
     }
+}
+
+/// Returns `true` for what a Region writes all the time, even while no key or identity changes.
+fn is_routine(command: &Command) -> bool {
+    use Command::{AcknowledgeAuditRecords, ForgetServiceEvents, RecordPeerClock, RecordUsage};
+    command.is_undated()
+        || matches!(
+            command,
+            RecordUsage { .. }
+                | RecordPeerClock { .. }
+                | ForgetServiceEvents { .. }
+                | AcknowledgeAuditRecords { .. }
+        )
 }
 
 /// How far a stored state goes.

@@ -85,6 +85,9 @@ pub struct NodeView {
     /// A hash of its configured roots and services.
     #[serde(skip)]
     pub callers_digest: Option<Vec<u8>>,
+    /// Differs after each change of a key or an identity.
+    #[serde(skip)]
+    pub revision: Option<u64>,
     /// The labels of the PKCS#11 tokens that open that file.
     pub root_key_tokens: Vec<String>,
     /// True if it makes scheduled backups when it leads.
@@ -431,6 +434,7 @@ pub(crate) fn view(status: messages::NodeStatus) -> NodeView {
         own_root_key: status.own_root_key,
         is_root_key_sealed: status.is_root_key_sealed,
         callers_digest: status.callers_digest,
+        revision: status.revision,
         backups_configured: status.backups_configured,
         root_key_tokens: status.root_key_tokens,
         signing_keys: status.signing_keys,

@@ -2,15 +2,17 @@
 //! statements that made it, and what kept every other statement from applying. Changes nothing, and
 //! is no way around authorization: it only tells.
 
+mod resources;
+
 use kms_policy::{
     Caller, Consent, Context, Decision, Ground, Guarded, MOST_STEPS, MalformedPolicy, NamedPolicy,
     Permissions, Policy, PolicyKind, PolicySource, PrincipalDirectory, PrincipalPattern, Request,
     StatementRef, Target, Value, Verdict, evaluate, trace,
 };
 pub use kms_policy::{Effect, Miss, PolicyTrace, StatementTrace};
-use kms_state::{CredentialRef, Key, State};
+use kms_state::{CredentialRef, State};
 use kms_types::{
-    AccountId, KeyArn, KeyRef, Principal, Region, RoleSession, ServicePrincipal, UserPrincipal,
+    AccountId, KeyRef, Principal, Region, RoleSession, ServicePrincipal, UserPrincipal,
 };
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
@@ -22,7 +24,9 @@ use crate::{
         principals,
     },
     grants::GrantsOn,
+    iam,
 };
+use resources::Resource;
 
 /// What an operator asks.
 #[derive(Debug, Clone, Default)]
@@ -32,8 +36,10 @@ pub struct Question {
     pub principal: String,
     /// For example `kms:Decrypt`.
     pub action: String,
-    /// Key id, key ARN, alias or alias ARN; an action without a key when absent.
+    /// Key id, key ARN, alias or alias ARN, or the ARN of the resource of an IAM or STS action.
     pub key: Option<String>,
+    /// For an action on an alias, its name, if `key` is the target.
+    pub alias: Option<String>,
     /// Condition keys of the request. They replace those that the Region knows of itself.
     pub context: Vec<(String, String)>,
     /// Policies to suppose instead of those that are in force.
@@ -54,11 +60,11 @@ pub struct Documents {
 }
 
 /// The answer.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Explanation {
     /// The caller's ARN.
     pub caller: String,
-    /// The key's ARN, or `*`.
+    /// The ARN of the resource that decides, or `*`.
     pub resource: String,
     /// Whether the call may go on.
     pub allowed: bool,
@@ -66,6 +72,23 @@ pub struct Explanation {
     pub reason: String,
     /// Every policy that has a say, statement by statement.
     pub policies: Vec<PolicyTrace>,
+    /// What the question left open, and could change the decision.
+    pub assumptions: Vec<Assumption>,
+    /// An Allow for the caller in the key policy would be enough, and would bypass no condition.
+    pub key_policy_can_allow: bool,
+}
+
+/// How a gap in a question was filled.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Assumption {
+    /// The action needs a key, but none is named, so only the caller's policies were evaluated.
+    KeyAllows,
+    /// The action needs an alias, but none is named.
+    AnyAlias,
+    /// The caller is a session, whose policies and tags are not stored.
+    NoSessionLimits,
+    /// A statement tests this condition key, and the question does not give it.
+    NoValue(String),
 }
 
 /// Why a question has no answer.
@@ -80,6 +103,9 @@ pub enum ExplainError {
     /// Not a key of this Region.
     #[error("there is no key `{0}` in this Region")]
     NoKey(String),
+    /// Only keys have short names.
+    #[error("`{0}` needs the ARN of its resource")]
+    NeedsArn(String),
     /// A supposed document does not parse.
     #[error("the hypothetical {0:?} policy is malformed: {1}")]
     Malformed(PolicyKind, MalformedPolicy),
@@ -90,18 +116,59 @@ pub enum ExplainError {
 pub fn explain(view: &State, question: &Question) -> Result<Explanation, ExplainError> {
     let region = view.region().ok_or(ExplainError::NotBootstrapped)?;
     let caller = caller(view, question)?;
-    let key = question
-        .key
-        .as_deref()
-        .map(|text| find_key(view, &caller, text))
-        .transpose()?;
-    let context = context(view, region, &caller, key.as_deref(), question);
-    let arn = key.as_ref().map(|key| KeyArn {
-        region: region.clone(),
-        account: key.account,
-        key: key.id,
-    });
-    let resource = arn.map_or("*".into(), |arn| arn.to_string());
+    let is_open = |action: &str| action.eq_ignore_ascii_case(&question.action);
+    if ["sts:GetCallerIdentity", "sts:GetSessionToken"]
+        .into_iter()
+        .any(is_open)
+    {
+        return Ok(Explanation {
+            caller: caller.principal.arn(),
+            resource: "*".into(),
+            allowed: true,
+            reason: "the action needs no permission".into(),
+            ..Explanation::default()
+        });
+    }
+    let (resources, mut assumptions) = resources::of(view, region, &caller, question)?;
+    let mut last = explain_on(view, region, &caller, &resources.0, question)?;
+    if let Some(second) = &resources.1 {
+        let second = explain_on(view, region, &caller, second, question)?;
+        if last.allowed {
+            last = second;
+        } else {
+            last.key_policy_can_allow &= second.allowed;
+        }
+    }
+    let is_session = matches!(
+        caller.principal,
+        Principal::AssumedRole(_) | Principal::FederatedUser { .. }
+    );
+    if is_session && caller.session_policies.is_none() {
+        assumptions.push(Assumption::NoSessionLimits);
+    }
+    for statement in last.policies.iter().flat_map(|policy| &policy.statements) {
+        if let Some(Miss::Condition { key, values, .. }) = &statement.miss
+            && values.is_empty()
+            && !assumptions.contains(&Assumption::NoValue(key.clone()))
+        {
+            assumptions.push(Assumption::NoValue(key.clone()));
+        }
+    }
+    Ok(Explanation {
+        assumptions,
+        ..last
+    })
+}
+
+fn explain_on(
+    view: &State,
+    region: &Region,
+    caller: &Caller,
+    subject: &Resource,
+    question: &Question,
+) -> Result<Explanation, ExplainError> {
+    let Resource { arn: resource, key } = subject;
+    let context = context(view, region, caller, subject, question);
     let supposed = question
         .suppose
         .key
@@ -122,11 +189,9 @@ pub fn explain(view: &State, question: &Question) -> Result<Explanation, Explain
     });
     // Without a key only the caller's own policies have a say (section 9.2, step 4).
     let target = match key.as_ref().zip(grants.as_ref()) {
-        None => Target::Plain {
-            resource: &resource,
-        },
+        None => iam::target(view, &question.action, resource),
         Some((key, grants)) => Target::Guarded(Guarded {
-            arn: &resource,
+            arn: resource,
             owner: key.account,
             policy_name: KEY_POLICY_NAME,
             policy: supposed.as_ref().or_else(|| key.policy.compiled()),
@@ -134,19 +199,56 @@ pub fn explain(view: &State, question: &Question) -> Result<Explanation, Explain
         }),
     };
     let request = Request {
-        caller: &caller,
+        caller,
         action: &question.action,
         target,
         context: &context,
     };
     let decision = evaluate(&request);
+    let policies = trace(&request);
+    let is_foreign = key
+        .as_ref()
+        .map(|key| key.account != caller.principal.account());
+    let lacks_allow = matches!(decision.verdict, Verdict::ImplicitDeny(_));
+    // Like a condition, a grant's constraint is a deliberate limit.
+    let grant = grants
+        .as_ref()
+        .filter(|_| lacks_allow && decision.findings.grant.is_none());
+    let grant = grant.and_then(|grants| grants.with_action(&question.action));
+    let mut reason = reason(&decision, if key.is_some() { "key" } else { "trust" });
+    reason.extend(
+        grant.map(|id| format!("; the request does not meet the constraints of grant `{id}`")),
+    );
     Ok(Explanation {
         caller: caller.principal.arn(),
         allowed: decision.is_allowed(),
-        reason: reason(&decision),
-        policies: trace(&request),
-        resource,
+        reason,
+        key_policy_can_allow: lacks_allow
+            && grant.is_none()
+            && is_foreign.is_some_and(|is_foreign| lacks_only_key_policy(&policies, is_foreign)),
+        policies,
+        resource: resource.clone(),
+        assumptions: Vec::new(),
     })
+}
+
+/// Whether every other kind of policy that has to allow the request does so. An Allow whose
+/// condition fails is a deliberate limit, which a new statement would bypass.
+fn lacks_only_key_policy(policies: &[PolicyTrace], is_foreign: bool) -> bool {
+    let allows = |source: Option<PolicySource>| {
+        let chosen = policies
+            .iter()
+            .filter(move |it| source.is_none_or(|source| it.source == source));
+        let statements = chosen.flat_map(|policy| &policy.statements);
+        statements.filter(|statement| statement.effect == Effect::Allow)
+    };
+    let consents = |source| allows(Some(source)).any(|statement| statement.miss.is_none());
+    let is_limit = |source| matches!(source, PolicySource::Boundary | PolicySource::Session);
+    !allows(None).any(|statement| matches!(statement.miss, Some(Miss::Condition { .. })))
+        && policies
+            .iter()
+            .all(|it| !is_limit(it.source) || consents(it.source))
+        && (!is_foreign || consents(PolicySource::Identity))
 }
 
 fn parse(kind: PolicyKind, document: &str) -> Result<Policy, ExplainError> {
@@ -296,32 +398,11 @@ fn service(view: &State, text: &str, key: Option<&str>) -> Option<Principal> {
     }))
 }
 
-/// By id whatever its account is, but never the deployment's own; an alias name is one of the
-/// caller's account.
-fn find_key(view: &State, caller: &Caller, text: &str) -> Result<Arc<Key>, ExplainError> {
-    let id = match text.parse() {
-        Ok(KeyRef::Id(id)) => Some(id),
-        Ok(KeyRef::Arn(arn)) => (view.region() == Some(&arn.region)).then_some(arn.key),
-        Ok(KeyRef::Alias(name)) => view
-            .alias(caller.principal.account(), &name)
-            .map(|alias| alias.target),
-        Ok(KeyRef::AliasArn(arn)) => view
-            .alias(arn.account, &arn.alias)
-            .map(|alias| alias.target),
-        Err(_) => None,
-    };
-    let key = id
-        .and_then(|id| view.key(&id))
-        .filter(|key| key.account != AccountId::SYSTEM)
-        .cloned();
-    key.ok_or_else(|| ExplainError::NoKey(text.into()))
-}
-
 fn context(
     view: &State,
     region: &Region,
     caller: &Caller,
-    key: Option<&Key>,
+    resource: &Resource,
     question: &Question,
 ) -> Context {
     let circumstances = &Circumstances::default();
@@ -332,8 +413,12 @@ fn context(
         circumstances,
     };
     let mut context = setting.conditions();
-    if let Some(key) = key {
-        conditions::describe(key, view, region, &mut context);
+    match (&resource.key, resource.arn.parse::<KeyRef>()) {
+        (Some(key), _) => conditions::describe(key, view, region, &mut context),
+        (None, Ok(KeyRef::AliasArn(arn))) => {
+            conditions::set_resource_account(&mut context, arn.account)
+        }
+        (None, _) => iam::describe_resource(&mut context, view, &question.action, &resource.arn),
     }
     let mut given: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
     for (name, text) in &question.context {
@@ -365,11 +450,13 @@ fn value(name: &str, text: &str) -> Value {
     }
 }
 
-fn reason(decision: &Decision<'_>) -> String {
+/// `guard` names the resource's own policy: `key` or `trust`.
+fn reason(decision: &Decision<'_>, guard: &str) -> String {
+    let statement = |found| statement(found, guard);
     let found = &decision.findings;
     match decision.verdict {
         Verdict::ExplicitDeny(_) => format!("{} denies the request", statement(found.deny)),
-        Verdict::ImplicitDeny(source) => missing(source, decision),
+        Verdict::ImplicitDeny(source) => missing(source, decision, guard),
         Verdict::Undecided => format!(
             "the policies take more than {MOST_STEPS} steps to evaluate, so an explicit deny \
              cannot be ruled out"
@@ -394,17 +481,17 @@ fn reason(decision: &Decision<'_>) -> String {
     }
 }
 
-fn missing(source: PolicySource, decision: &Decision<'_>) -> String {
+fn missing(source: PolicySource, decision: &Decision<'_>, guard: &str) -> String {
     let found = &decision.findings;
     match source {
         PolicySource::Resource => {
-            "no statement of the key policy names the caller or its account".into()
+            format!("no statement of the {guard} policy names the caller or its account")
         }
         PolicySource::Identity => match found.direct.or(found.role).or(found.delegated) {
             Some(opened) => {
                 format!(
                     "{} delegates access to identity policies, but none allows the request",
-                    statement(Some(opened))
+                    statement(Some(opened), guard)
                 )
             }
             None => "no identity policy allows the request".into(),
@@ -416,13 +503,13 @@ fn missing(source: PolicySource, decision: &Decision<'_>) -> String {
 
 fn consent(consent: Consent<'_>) -> String {
     match consent {
-        Consent::By(found) => format!("{} allows the request", statement(Some(found))),
+        Consent::By(found) => format!("{} allows the request", statement(Some(found), "")),
         Consent::Unlimited => "a root user needs no identity policy".into(),
         Consent::Missing => "no identity policy allows the request".into(),
     }
 }
 
-fn statement(found: Option<StatementRef<'_>>) -> Cow<'static, str> {
+fn statement(found: Option<StatementRef<'_>>, guard: &str) -> Cow<'static, str> {
     let Some(StatementRef {
         source,
         policy,
@@ -435,7 +522,7 @@ fn statement(found: Option<StatementRef<'_>>) -> Cow<'static, str> {
     let sid = sid.map(|sid| format!(" (`{sid}`)")).unwrap_or_default();
     let kind = match source {
         PolicySource::Identity => "identity policy",
-        PolicySource::Resource => "key policy",
+        PolicySource::Resource => &format!("{guard} policy"),
         PolicySource::Boundary => "permissions boundary",
         PolicySource::Session => "session policy",
     };

@@ -72,6 +72,11 @@ pub(crate) const fn verdict(operation: Operation, state: KeyState) -> Verdict {
     }
 }
 
+/// Returns whether a key in this state lets the operation through.
+pub fn state_allows(operation: Operation, state: KeyState) -> bool {
+    verdict(operation, state) == Verdict::Ok
+}
+
 /// Refuses the operation when the key's state does.
 pub(crate) fn check(operation: Operation, state: KeyState, arn: &KeyArn) -> Result<(), Error> {
     match verdict(operation, state) {

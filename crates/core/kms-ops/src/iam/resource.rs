@@ -49,7 +49,7 @@ impl<'a> ResourceArn<'a> {
 }
 
 /// Adds the condition keys of the resource that has this ARN. One that does not exist has no tags.
-pub(super) fn describe(conditions: &mut Context, view: &State, action: &str, arn: &str) {
+pub(crate) fn describe(conditions: &mut Context, view: &State, action: &str, arn: &str) {
     let Some(parsed) = ResourceArn::parse(arn) else {
         if arn.starts_with("arn:aws:iam::aws:") {
             // The managed policies of AWS belong to none of the deployment's accounts.

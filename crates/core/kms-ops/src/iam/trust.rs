@@ -103,6 +103,23 @@ pub(super) fn authorize(
     context.decide(action, &arn, target, conditions)
 }
 
+/// Returns what an action on a resource other than a key is evaluated against.
+pub(crate) fn target<'a>(view: &'a State, action: &str, arn: &'a str) -> Target<'a> {
+    let account = arn.split(':').nth(4).and_then(|text| text.parse().ok());
+    let is_sts = action.to_ascii_lowercase().starts_with("sts:");
+    match account.filter(|_| is_sts && arn.contains(":role/")) {
+        Some(owner) => {
+            let id = view.unique_id_of(arn);
+            guarded(
+                arn,
+                owner,
+                id.and_then(|id| view.identity().role_by_id(&id)),
+            )
+        }
+        None => Target::Plain { resource: arn },
+    }
+}
+
 fn guarded<'a>(arn: &'a str, owner: AccountId, role: Option<&'a Role>) -> Target<'a> {
     Target::Guarded(Guarded {
         arn,

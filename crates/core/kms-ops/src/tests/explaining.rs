@@ -6,7 +6,9 @@ use super::{
     fixture::{Fixture, OWN},
     requests::put_policy,
 };
-use crate::authorization::explain::{Documents, ExplainError, Explanation, Question, explain};
+use crate::authorization::explain::{
+    Assumption, Documents, ExplainError, Explanation, Question, explain,
+};
 
 fn ask(f: &Fixture, action: &str, key: Option<&str>, context: &[(&str, &str)]) -> Explanation {
     let context = context
@@ -19,6 +21,7 @@ fn ask(f: &Fixture, action: &str, key: Option<&str>, context: &[(&str, &str)]) -
         principal,
         action: action.into(),
         key,
+        alias: None,
         context,
         suppose: Documents::default(),
     };
@@ -150,6 +153,7 @@ fn supposed_policies_take_the_place_of_those_in_force() {
         principal: format!("arn:aws:sts::{OWN}:federated-user/bob"),
         action: "kms:Encrypt".into(),
         key: Some(key.key_id.to_string()),
+        alias: None,
         context: Vec::new(),
         suppose: Documents {
             identity: vec![allow("kms:Enc*")],
@@ -213,4 +217,67 @@ fn supposed_policies_take_the_place_of_those_in_force() {
     )
     .unwrap_err();
     assert_eq!(error, ExplainError::NoPrincipal(nobody));
+}
+
+#[test]
+fn each_action_is_evaluated_on_the_resources_that_it_needs() {
+    use Assumption::{AnyAlias, KeyAllows};
+    let mut f = Fixture::new();
+    let key = f.single().arn.to_string();
+    let alias = |name| format!("{}:alias/{name}", key.split_once(":key/").unwrap().0);
+    let user = format!("arn:aws:iam::{OWN}:user/ann");
+    for (action, named, resource, assumptions) in [
+        ("kms:ListKeys", Some(&*key), "*".into(), vec![]),
+        ("kms:Decrypt", None, "*".into(), vec![KeyAllows]),
+        (
+            "kms:CreateAlias",
+            Some("alias/new"),
+            alias("new"),
+            vec![KeyAllows],
+        ),
+        ("kms:CreateAlias", Some(&key), alias("*"), vec![AnyAlias]),
+        ("sts:GetCallerIdentity", None, "*".into(), vec![]),
+        ("iam:GetUser", Some(&user), user.clone(), vec![]),
+    ] {
+        let found = ask(&f, action, named, &[]);
+        assert_eq!((found.resource, found.assumptions), (resource, assumptions));
+    }
+}
+
+#[test]
+fn no_key_policy_fix_is_offered_past_a_condition_or_a_deny() {
+    let mut f = Fixture::new();
+    let key = f.single().key_id;
+    let statement = |effect: &str, action: &str, more: &str| {
+        format!(
+            r#"{{"Effect":"{effect}","Principal":"*","Action":"{action}","Resource":"*"{more}}}"#
+        )
+    };
+    let blue = r#","Condition":{"StringEquals":{"kms:EncryptionContext:tenant":"blue"}}"#;
+    let statements = [
+        statement("Allow", "kms:Encrypt", blue),
+        statement("Deny", "kms:Sign", ""),
+    ];
+    for (action, can_allow) in [
+        ("kms:Decrypt", true),
+        ("kms:Encrypt", false),
+        ("kms:Sign", false),
+    ] {
+        let question = Question {
+            principal: OWN.into(),
+            action: action.into(),
+            key: Some(key.to_string()),
+            suppose: Documents {
+                key: Some(format!(r#"{{"Statement":[{}]}}"#, statements.join(","))),
+                ..Documents::default()
+            },
+            ..Question::default()
+        };
+        let found = explain(&f.state, &question).unwrap();
+        assert_eq!(
+            (found.allowed, found.key_policy_can_allow),
+            (false, can_allow),
+            "{action}"
+        );
+    }
 }

@@ -15,36 +15,43 @@ use crate::{
     },
 };
 
-/// Fields of a record, and the condition keys that have the same value.
-const CONDITIONS: [(&str, &str); 13] = [
-    ("/sourceIPAddress", "aws:SourceIp"),
-    ("/userAgent", "aws:UserAgent"),
+/// Members of a request, and the condition keys that have the same values.
+const CONDITIONS: [(&str, &str); 22] = [
+    ("signingAlgorithm", "kms:SigningAlgorithm"),
+    ("messageType", "kms:MessageType"),
+    ("macAlgorithm", "kms:MacAlgorithm"),
+    ("keyPairSpec", "kms:DataKeyPairSpec"),
+    ("keyAgreementAlgorithm", "kms:KeyAgreementAlgorithm"),
+    ("granteePrincipal", "kms:GranteePrincipal"),
+    ("retiringPrincipal", "kms:RetiringPrincipal"),
+    ("operations", "kms:GrantOperations"),
+    ("replicaRegion", "kms:ReplicaRegion"),
+    ("primaryRegion", "kms:PrimaryRegion"),
+    ("wrappingAlgorithm", "kms:WrappingAlgorithm"),
+    ("wrappingKeySpec", "kms:WrappingKeySpec"),
+    ("expirationModel", "kms:ExpirationModel"),
+    ("rotationPeriodInDays", "kms:RotationPeriodInDays"),
     (
-        "/requestParameters/signingAlgorithm",
-        "kms:SigningAlgorithm",
-    ),
-    ("/requestParameters/messageType", "kms:MessageType"),
-    ("/requestParameters/macAlgorithm", "kms:MacAlgorithm"),
-    ("/requestParameters/keyPairSpec", "kms:DataKeyPairSpec"),
-    (
-        "/requestParameters/keyAgreementAlgorithm",
-        "kms:KeyAgreementAlgorithm",
+        "pendingWindowInDays",
+        "kms:ScheduleKeyDeletionPendingWindowInDays",
     ),
     (
-        "/requestParameters/granteePrincipal",
-        "kms:GranteePrincipal",
+        "bypassPolicyLockoutSafetyCheck",
+        "kms:BypassPolicyLockoutSafetyCheck",
     ),
-    (
-        "/requestParameters/retiringPrincipal",
-        "kms:RetiringPrincipal",
-    ),
-    ("/requestParameters/replicaRegion", "kms:ReplicaRegion"),
-    ("/requestParameters/primaryRegion", "kms:PrimaryRegion"),
-    (
-        "/requestParameters/wrappingAlgorithm",
-        "kms:WrappingAlgorithm",
-    ),
-    ("/requestParameters/wrappingKeySpec", "kms:WrappingKeySpec"),
+    ("tagKeys", "aws:TagKeys"),
+    ("roleSessionName", "sts:RoleSessionName"),
+    ("externalId", "sts:ExternalId"),
+    ("sourceIdentity", "sts:SourceIdentity"),
+    ("policyArn", "iam:PolicyARN"),
+    ("permissionsBoundary", "iam:PermissionsBoundary"),
+];
+/// The same for CreateKey, with the defaults.
+const NEW_KEY_CONDITIONS: [(&str, &str, &str); 4] = [
+    ("keySpec", "kms:KeySpec", "SYMMETRIC_DEFAULT"),
+    ("keyUsage", "kms:KeyUsage", "ENCRYPT_DECRYPT"),
+    ("origin", "kms:KeyOrigin", "AWS_KMS"),
+    ("multiRegion", "kms:MultiRegion", "false"),
 ];
 
 /// The parts of a denied request that policies can test.
@@ -53,6 +60,7 @@ pub(super) struct RecordedRequest {
     pub(super) principal: String,
     pub(super) action: String,
     pub(super) key: Option<String>,
+    pub(super) alias: Option<String>,
     pub(super) region: Option<Region>,
     pub(super) context: Vec<(String, String)>,
 }
@@ -93,9 +101,7 @@ impl RecordedRequest {
 
     fn parse(record: &Value) -> Option<Self> {
         let text = |pointer: &str| record.pointer(pointer).and_then(Value::as_str);
-        if text("/eventSource")? != "kms.amazonaws.com"
-            || !text("/errorCode")?.starts_with("AccessDenied")
-        {
+        if !text("/errorCode")?.starts_with("AccessDenied") {
             return None;
         }
         // One operation may need several permissions. Only the message says which was missing.
@@ -123,8 +129,9 @@ impl RecordedRequest {
         let region = text("/awsRegion")?;
         let host =
             service.map(|name| name.replace(".amazonaws.", &format!(".{region}.amazonaws.")));
-        let conditions = CONDITIONS.map(|(field, name)| (name, text(field)));
-        let conditions = conditions.into_iter().chain([
+        let conditions = [
+            ("aws:SourceIp", text("/sourceIPAddress")),
+            ("aws:UserAgent", text("/userAgent")),
             ("kms:EncryptionAlgorithm", text(&algorithm)),
             ("kms:ViaService", host.as_deref()),
             ("aws:ViaAWSService", service.and(Some("true"))),
@@ -133,14 +140,20 @@ impl RecordedRequest {
             ("aws:CalledViaLast", service),
             ("kms:RequestAlias", alias),
             ("aws:SecureTransport", Some(is_tls.as_str())),
-        ]);
+        ];
         let pairs = record.pointer(&pairs).and_then(Value::as_object);
         let pairs = pairs.into_iter().flatten();
         let context = conditions
+            .into_iter()
             .map(|(name, value)| (name.to_owned(), value))
             .chain(pairs.map(|(name, value)| (encryption_context_key(name), value.as_str())))
             .filter_map(|(name, value)| Some((name, value?.to_owned())));
-        let key = word_after("on resource: ").filter(|arn| arn.contains(":key/"));
+        let key = word_after("on resource: ").filter(|arn| arn.starts_with("arn:"));
+        // An action on an alias needs permission on its target too.
+        let target = text("/requestParameters/targetKeyId");
+        let key = key
+            .filter(|arn| target.is_none() || arn.contains(":key/"))
+            .or(target);
         let key = key.or(text(&key_id)).or(text("/resources/0/ARN"));
         Some(Self {
             principal: text("/userIdentity/arn")
@@ -148,8 +161,46 @@ impl RecordedRequest {
                 .to_owned(),
             action: action.to_owned(),
             key: key.map(str::to_owned),
+            alias: text("/requestParameters/aliasName").map(str::to_owned),
             region: region.parse().ok(),
-            context: context.collect(),
+            context: context.chain(member_conditions(record)).collect(),
         })
     }
+}
+
+/// Returns the condition keys that a request's members give it.
+fn member_conditions(record: &Value) -> Vec<(String, String)> {
+    let member = |name: &str| record.get("requestParameters")?.get(name);
+    let list = |name: &str| match member(name) {
+        Some(Value::Array(items)) => Vec::from_iter(items),
+        one => Vec::from_iter(one.filter(|value| !value.is_null())),
+    };
+    let text = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned);
+    let mut found = Vec::new();
+    for (name, key) in CONDITIONS {
+        found.extend(
+            list(name)
+                .into_iter()
+                .map(|value| (key.to_owned(), text(value))),
+        );
+    }
+    if record
+        .get("eventName")
+        .is_some_and(|name| name == "CreateKey")
+    {
+        for (name, key, default) in NEW_KEY_CONDITIONS {
+            found.push((
+                key.to_owned(),
+                member(name).map_or(default.to_owned(), text),
+            ));
+        }
+    }
+    for tag in list("tags") {
+        // KMS and IAM name the members of a tag differently.
+        let part = |kms, iam| tag.get(kms).or(tag.get(iam)).map(text).unwrap_or_default();
+        let key = part("tagKey", "key");
+        found.push((format!("aws:RequestTag/{key}"), part("tagValue", "value")));
+        found.push(("aws:TagKeys".to_owned(), key));
+    }
+    found
 }

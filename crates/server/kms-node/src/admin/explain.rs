@@ -7,7 +7,8 @@ use kms_admin::{AdminError, admin_messages as pb};
 use kms_ops::{
     PolicySource,
     explain::{
-        Documents, Effect, ExplainError, Miss, PolicyTrace, Question, StatementTrace, explain,
+        Assumption, Documents, Effect, ExplainError, Miss, PolicyTrace, Question, StatementTrace,
+        explain,
     },
 };
 use kms_state::State;
@@ -20,6 +21,7 @@ pub(super) fn question(request: pb::ExplainRequest) -> Result<Question, AdminErr
         principal,
         action,
         key,
+        alias,
         context,
         suppose,
     } = request;
@@ -31,6 +33,7 @@ pub(super) fn question(request: pb::ExplainRequest) -> Result<Question, AdminErr
         principal,
         action,
         key,
+        alias,
         context,
         suppose: documents(suppose)?,
     })
@@ -60,8 +63,13 @@ fn documents(supposed: Vec<pb::SupposedPolicy>) -> Result<Documents, AdminError>
 }
 
 pub(super) fn answer(view: &State, question: &Question) -> Result<pb::ExplainReply, AdminError> {
-    let found = explain(view, &short_names::expand(view, question)?).map_err(refused)?;
+    let question = short_names::expand(view, question)?;
+    let found = explain(view, &question).map_err(refused)?;
     Ok(pb::ExplainReply {
+        region: view.region().map(ToString::to_string).unwrap_or_default(),
+        action: question.action,
+        assumptions: found.assumptions.iter().map(assumption).collect(),
+        key_policy_can_allow: found.key_policy_can_allow,
         caller: found.caller,
         resource: found.resource,
         allowed: found.allowed,
@@ -73,9 +81,10 @@ pub(super) fn answer(view: &State, question: &Question) -> Result<pb::ExplainRep
 fn refused(error: ExplainError) -> AdminError {
     match error {
         ExplainError::NotBootstrapped => AdminError::Unavailable(error.to_string()),
-        ExplainError::NoPrincipal(_) | ExplainError::NoKey(_) | ExplainError::Malformed(..) => {
-            AdminError::Invalid(error.to_string())
-        }
+        ExplainError::NoPrincipal(_)
+        | ExplainError::NoKey(_)
+        | ExplainError::NeedsArn(_)
+        | ExplainError::Malformed(..) => AdminError::Invalid(error.to_string()),
     }
 }
 
@@ -102,7 +111,17 @@ fn statement(trace: StatementTrace) -> pb::StatementTrace {
     pb::StatementTrace {
         sid: trace.sid,
         effect: effect.into(),
+        misses_condition: matches!(trace.miss, Some(Miss::Condition { .. })),
         missed: trace.miss.map(missed),
+    }
+}
+
+fn assumption(assumption: &Assumption) -> String {
+    match assumption {
+        Assumption::KeyAllows => "the key's own policy allows it, because no key is named".into(),
+        Assumption::AnyAlias => "it may be about any alias, because none is named".into(),
+        Assumption::NoSessionLimits => "the caller's session has no policy and no tags".into(),
+        Assumption::NoValue(key) => format!("the request has no value for {key}"),
     }
 }
 

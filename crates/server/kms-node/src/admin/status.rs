@@ -30,6 +30,7 @@ impl Admin {
     }
 
     pub(super) async fn node_status(&self, request: pb::StatusRequest) -> Reply<pb::NodeStatus> {
+        let revision = Some(self.group.applied().revision);
         let state = self.group.applied().state.clone();
         let (key_count, multi_region_key_count) = state.key_counts();
         let restricted = RestrictedKeys::of(&self.group);
@@ -122,6 +123,7 @@ impl Admin {
             ),
             root_key_tokens: self.root_tokens.holding(),
             is_locked: !self.access_keys.keyring.opens(&state),
+            revision,
             callers_digest: Some(self.access_keys.configured.digest()),
             is_root_key_sealed: self.key_files.seal.is_sealed(),
             needs_unlock: self.key_files.seal.is_locked(),

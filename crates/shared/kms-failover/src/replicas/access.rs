@@ -1,7 +1,7 @@
 //! Finds who gains or loses access through a change.
 
 use kms_os::table::escape_text;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{collections::BTreeMap, fmt};
 
@@ -14,7 +14,7 @@ use crate::replicas::{
 };
 
 /// Who gains and who loses by a change.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AccessEffect {
     pub widens: AccessVerdict,
     pub narrows: AccessVerdict,
@@ -22,7 +22,7 @@ pub struct AccessEffect {
     pub losses: Vec<AffectedCaller>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AccessVerdict {
     /// There is an example.
@@ -32,7 +32,7 @@ pub enum AccessVerdict {
     Unknown,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AffectedCaller {
     pub principal: String,
     pub actions: Vec<String>,
