@@ -87,13 +87,6 @@ def test_a_stopped_key_is_not_shown_as_enabled(own):
     confirmed(own, "resume", key)
 
 
-def test_the_failover_page_names_single_region_keys(own):
-    console = own.status()["console"]
-    kms(own).create_key()
-    page = ask(console, "/failover", Cookie=cookie(console))[2].decode()
-    assert f"<h2>If {FIRST} is lost, something FAILS" in page and "single-Region keys" in page
-
-
 def test_what_the_console_may_not_read_is_not_shown_as_absent(own):
     console = own.status()["console"]
     allowed = {"Effect": "Allow", "Principal": {"AWS": settings.ACCOUNT}, "Action": "kms:*", "Resource": "*"}
@@ -119,7 +112,7 @@ def test_only_who_has_the_address_gets_in(own):
     status, headers, _ = ask(console, "/", Cookie=known)
     assert status == 200 and "script-src 'self'" in headers["content-security-policy"]
     assert ask(console, "/", Cookie=known, Host="evil.example")[0] == 403
-    order = urllib.parse.urlencode({"word": f"local kill {FIRST}"})
+    order = urllib.parse.urlencode({"order": f"local kill {FIRST}"})
     for origin in ({}, {"Origin": "https://evil.example"}, {"Origin": "null"}, {"Origin": "http://127.0.0.1:1"}):
         assert ask(console, "/", "POST", order, Cookie=known, **origin)[0] == 403
     assert own.status()["faults"] == []
@@ -194,7 +187,7 @@ def test_denials_of_the_other_nodes_are_shown_while_one_is_down(three_nodes):
     for lose in (three_nodes.pause, three_nodes.kill):
         lose(f"{FIRST}/{down}")
         page = wait_until(shows_denial, "the denial is still listed", timeout_s=60)
-        assert f"Node {down} did not respond" in page and '<th scope="col">Principal</th>' in page
+        assert f"node {down}" in page and "may be incomplete" in page and '<th scope="col">Principal</th>' in page
 
 
 def test_a_link_is_cut_in_its_own_dialog(own, browser):
@@ -241,17 +234,15 @@ def test_from_a_denied_call_to_its_statement(own, browser, payments):
     sealed = home.encrypt(KeyId=payments, Plaintext=b"x")["CiphertextBlob"]
     as_ann = kms(own, SECOND, credentials)
     log = str(refused(lambda: as_ann.decrypt(CiphertextBlob=sealed), "AccessDeniedException"))
-    # 1: where one asks; 2: what the log says; 3: which key, since the refusal of a call that names none does not.
+    # The message does not name the key, but its record does.
     browser.press("a")
     browser.fill("said", f"12:00:01 ERROR worker: {log}")
     browser.click("Find the statement")
-    browser.click(f"payments in {SECOND}", "#which")
     browser.sees(f"user/ann may not Decrypt in {SECOND}.", "h1")
     browser.sees("delegates access to identity policies, but none allows the request")
     # What ann has instead is there as it is written.
     assert "kms:DescribeKey" in browser.run("document.querySelector('#statements').textContent")
     browser.shot("denied")
-    # 4: the policy with one more statement; 5: in force.
     browser.click("Allow it")
     browser.sees("user/ann gains Decrypt", "#effects")
     browser.shot("policy")
@@ -305,15 +296,32 @@ def test_a_fix_allows_only_the_role_and_only_in_the_region_that_refused(own, bro
 
 
 def test_a_drill_is_watched_and_stopped(own, browser):
+    keys = gateway(own, FIRST).list_keys()["Keys"]
     browser.press("d")
-    browser.click("Run", "#known tr")
-    browser.sees("region-loss is running", "h1")
-    browser.sees("kill", "#lines", timeout_s=40)
-    browser.sees("down", "#regions", timeout_s=40)
+    assert "It needs your application" in browser.text("#known tr:has(button:disabled)")
+    browser.click("Run", "#known tr:has([value=leader-loss])")
+    browser.sees("leader-loss is running", "h1")
+    browser.press("m")
+    # The user's cluster has one node in each Region.
+    browser.sees("node 3", "#regions", timeout_s=90)
     browser.shot("drill")
-    browser.click("Stop and heal")
+    assert own.status()["faults"] == [] and gateway(own, FIRST).list_keys()["Keys"] == keys
+    browser.click("Stop")
     browser.wait("!!document.querySelector('#ended')", "it has ended", timeout_s=60)
-    own.wait_ready()
+    browser.sees("? interrupted", "#ended")
+
+
+@pytest.mark.slow
+def test_a_drill_on_the_users_cluster_first_says_what_it_will_change(own, browser):
+    browser.press("d")
+    browser.choose("a[href='/drills/leader-loss']")
+    browser.sees("nodes", "#sheet .obstacle")
+    assert browser.run("document.querySelector('#sheet button').disabled")
+    browser.run("document.querySelector('#sheet').close()")
+    browser.choose("a[href='/drills/primary-failover']")
+    browser.sees("keys", "#sheet ul")
+    browser.click("Run it here", "#sheet")
+    browser.sees("primary-failover ✓ passed", "#ended", timeout_s=180)
 
 
 def test_a_deployment_that_serves_has_no_faults(own):
@@ -332,7 +340,7 @@ def test_a_deployment_that_serves_has_no_faults(own):
             wait_until(lambda: says("All three Regions are available."), "every Region is seen")
             assert not says("Inject a fault") and not says("/drills") and not says("decrypted in")
             origin = console.split("/?")[0]
-            order = urllib.parse.urlencode({"word": f"local kill {FIRST}"})
+            order = urllib.parse.urlencode({"order": f"local kill {FIRST}"})
             answer = ask(console, "/", "POST", order, Cookie=known, Origin=origin)[2].decode()
             assert "only available in local clusters" in answer and own.status()["faults"] == []
             own.kill(THIRD)

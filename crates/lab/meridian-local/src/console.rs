@@ -1,15 +1,13 @@
 //! The console of a local cluster: where it is, and what it shows and does there.
 
-use futures::{StreamExt, stream};
 use kms_admin::{
-    AdminClient, admin_messages as messages,
     confirm::ASSUME_YES,
     node_file::Role,
-    operator::{NodeView, Operator, PeerView},
+    operator::{NodeView, PeerView},
 };
 use kms_client::AwsEnvironment;
 use kms_os::system::{OsEntropy, now};
-use kms_types::{Entropy, Region};
+use kms_types::Entropy;
 use meridian_console as shown;
 use meridian_console::{Caller, Console, Deployment, Heartbeat, Refused, Reply, Token};
 use meridian_runner::own_program;
@@ -28,7 +26,6 @@ use crate::{
     layout::{Cluster, DataDir, loopback},
     links::{LinkFault, Way},
     node_fault::NodeFault,
-    operator::LocalOperator,
     ports,
     report::ProcessState,
     status::{self, ClusterStatus, NodeStatus, RegionStatus},
@@ -36,8 +33,6 @@ use crate::{
 
 /// Pages ask for many things at once.
 const STACK_BYTES: usize = 16 << 20;
-/// Questions to one node; a policy that is edited asks hundreds.
-const AT_ONCE: usize = 16;
 
 /// Whether a cluster has a console, and where.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -151,15 +146,15 @@ impl Deployment for Local {
         })
     }
 
-    fn explain<'a>(
-        &'a self,
-        region: &'a Region,
-        questions: Vec<shown::Question>,
-    ) -> Reply<'a, Vec<Result<shown::Explanation, Refused>>> {
-        Box::pin(async move {
-            let asked = self.ask(region, questions).await;
-            asked.map_err(refused)
+    fn drill_view<'a>(&'a self, dir: &'a Path) -> Reply<'a, shown::View> {
+        Box::pin(async {
+            let dir = DataDir::new(dir).map_err(refused)?;
+            Self { dir }.view().await
         })
+    }
+
+    fn flags(&self) -> Vec<String> {
+        vec![format!("--data-dir={}", self.dir.root().display())]
     }
 
     fn perform(&self, words: Vec<String>) -> Reply<'_, String> {
@@ -180,76 +175,13 @@ impl Deployment for Local {
     }
 }
 
-impl Local {
-    async fn ask(
-        &self,
-        region: &Region,
-        questions: Vec<shown::Question>,
-    ) -> Result<Vec<Result<shown::Explanation, Refused>>, Error> {
-        let cluster = Cluster::open(&self.dir)?;
-        let none = || RequestError::NoDataRegion(region.clone());
-        let plan = cluster.region(region).ok_or_else(none)?;
-        let operator = Operator::of_cluster(&self.dir)?;
-        let node = operator.connect_leader(plan).await?;
-        Ok(ask(&node, questions).await)
-    }
-}
-
 /// Runs a command of the console, and returns its text.
 pub fn perform(target: RemoteTarget, words: Vec<String>) -> Reply<'static, String> {
     Box::pin(async { Ok(remote::run(target, words).await.map_err(refused)?.text) })
 }
 
-/// Asks a node why callers may or may not do something.
-pub async fn ask(
-    node: &AdminClient,
-    questions: Vec<shown::Question>,
-) -> Vec<Result<shown::Explanation, Refused>> {
-    let answers = stream::iter(questions).map(|question| {
-        let mut node = node.clone();
-        async move {
-            let answer = node.explain(request(question)).await;
-            answer
-                .map(explanation)
-                .map_err(|error| Refused(error.to_string()))
-        }
-    });
-    answers.buffered(AT_ONCE).collect().await
-}
-
 fn refused(error: Error) -> Refused {
     Refused(error.explain())
-}
-
-fn request(question: shown::Question) -> messages::ExplainRequest {
-    let pair = |(key, value)| messages::ConditionValue { key, value };
-    messages::ExplainRequest {
-        principal: question.principal,
-        action: question.action,
-        key: question.key,
-        context: question.context.into_iter().map(pair).collect(),
-        suppose: Vec::new(),
-    }
-}
-
-fn explanation(reply: messages::ExplainReply) -> shown::Explanation {
-    let statement = |statement: messages::StatementTrace| shown::StatementTrace {
-        sid: statement.sid,
-        effect: statement.effect,
-        missed: statement.missed,
-    };
-    let policy = |policy: messages::PolicyTrace| shown::PolicyTrace {
-        source: policy.source,
-        name: policy.name,
-        statements: policy.statements.into_iter().map(statement).collect(),
-    };
-    shown::Explanation {
-        caller: reply.caller,
-        resource: reply.resource,
-        is_allowed: reply.allowed,
-        reason: reply.reason,
-        policies: reply.policies.into_iter().map(policy).collect(),
-    }
 }
 
 /// Describes an active fault that the map does not draw.
@@ -299,6 +231,9 @@ fn region(region: &RegionStatus) -> Option<shown::RegionView> {
         name: region.name.parse().ok()?,
         is_witness: region.role == Role::Witness,
         nodes: region.nodes.iter().map(node).collect(),
+        revision: (region.nodes.iter().filter_map(|node| node.raft.as_ref()))
+            .find(|view| Some(view.node) == region.leader)
+            .and_then(|view| view.revision),
         leader: region.leader,
         availability: region.availability,
         alarms: region.alarms.clone(),

@@ -12,12 +12,12 @@ use kms_os::{
 };
 use kms_types::{Entropy, Region};
 use meridian_console::{
-    Caller, Console, Deployment, Explanation, Heartbeat, Node, Process, Purpose, Question, Refused,
-    RegionView, Reply, Token, View, serve,
+    Caller, Console, Deployment, Heartbeat, Node, Process, Purpose, Refused, RegionView, Reply,
+    Token, View, serve,
 };
 use meridian_local::{
     commands::remote::RemoteTarget,
-    console::{ask, peer, perform},
+    console::{peer, perform},
     layout::loopback,
 };
 use meridian_runner::own_program;
@@ -107,15 +107,9 @@ impl Deployment for Own {
         })
     }
 
-    fn explain<'a>(
-        &'a self,
-        region: &'a Region,
-        questions: Vec<Question>,
-    ) -> Reply<'a, Vec<Result<Explanation, Refused>>> {
-        Box::pin(async move {
-            let node = self.0.leader(Some(region)).await.map_err(refused)?;
-            Ok(ask(&node, questions).await)
-        })
+    fn flags(&self) -> Vec<String> {
+        let flags = self.1.flags().into_iter();
+        Vec::from_iter(flags.map(|(flag, value)| format!("{flag}={}", value.display())))
     }
 
     fn perform(&self, words: Vec<String>) -> Reply<'_, String> {
@@ -184,6 +178,9 @@ fn region_view(name: &Region, role: Role, count: usize, seen: &Observations) -> 
         name: name.clone(),
         is_witness: role == Role::Witness,
         nodes: numbers.iter().map(node).collect(),
+        revision: newest
+            .filter(|view| view.is_leader())
+            .and_then(|view| view.revision),
         leader: health.leader,
         availability: health.availability,
         alarms: health.alarms,

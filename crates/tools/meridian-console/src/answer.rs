@@ -4,31 +4,36 @@
 use futures::future::BoxFuture;
 use kms_failover::replicas::settings::ReplicaName;
 use kms_types::Region;
-use std::sync::Arc;
+use maud::html;
+use std::{sync::Arc, time::Duration};
 use tokio::sync::OnceCell;
 
 use crate::{
-    deployment::{Question, Refused},
+    access,
+    deployment::Refused,
     details::{self, Details},
     drills::{self, Drills},
-    events,
+    forecast::Forecasts,
     form::Form,
-    key_call,
+    key_call, key_creation,
     key_query::KeyQuery,
     keys::Key,
     order::Order,
     pages::{
-        access, breaking, drills as drill_pages, key, keys,
-        layout::{Note, Page},
+        self, breaking, drills as drill_pages, failover, key, keys,
+        layout::{Life, Note, Page, Tab},
         map, policy,
     },
     policy_text,
-    questions::{self, Denial, region_of},
+    program::{command_line, limited},
+    questions,
+    story::since,
     watch::{Now, Watch, data_regions},
 };
 
-/// Keys to choose from where a refusal names none.
-const MOST_KEYS: usize = 40;
+/// The status is read every second while a page is open.
+const MAX_STATUS_AGE: Duration = Duration::from_secs(5);
+const NO_FAULTS: &str = "fault injection is only available in local clusters";
 
 /// What a request becomes.
 pub(crate) enum Answer {
@@ -46,6 +51,7 @@ pub(crate) enum Answer {
 pub(crate) struct Answers {
     pub(crate) watch: Arc<Watch>,
     pub(crate) drills: Arc<Drills>,
+    forecasts: Arc<Forecasts>,
     who: Arc<OnceCell<String>>,
 }
 
@@ -54,6 +60,7 @@ impl Answers {
         Self {
             watch,
             drills: Arc::default(),
+            forecasts: Arc::default(),
             who: Arc::default(),
         }
     }
@@ -61,9 +68,9 @@ impl Answers {
     /// The ARN that calls are made as; empty until a Region has said it.
     pub(crate) async fn who(&self) -> &str {
         let asked = self.who.get_or_try_init(async || {
-            let regions = data_regions(&self.watch.now().view);
-            let region = regions.first().ok_or(())?;
-            self.watch.caller.own_name(region).await.map_err(drop)
+            let view = self.watch.now().view;
+            let region = view.data_regions().find(|it| it.serves()).ok_or(())?;
+            self.watch.caller.own_name(&region.name).await.map_err(drop)
         });
         asked.await.map_or("", String::as_str)
     }
@@ -79,51 +86,72 @@ impl Answers {
     }
 
     async fn carry_out(&self, path: &str, query: &Form, form: &Form) -> Answer {
-        if let Some(order) = Order::of_form(form) {
-            let note = self.order(order).await;
-            self.watch.after_a_change().await;
-            return self.page(path, query, form, Some(note)).await;
-        }
-        if let Some(done) = key_call::carry_out(&self.watch.caller, form).await {
-            self.watch.after_a_change().await;
-            return match done.goes_to {
-                Some(page) if !done.note.is_refusal => Answer::See(page),
-                _ => self.page(path, query, form, Some(done.note)).await,
-            };
-        }
-        let refused = match form.get("drill") {
-            Some("stop") => {
+        self.refresh(path, query).await;
+        let now = self.watch.now();
+        let caller = &self.watch.caller;
+        let region = form.get("region").and_then(|name| name.parse().ok());
+        let note = match (
+            Order::of_form(form),
+            form.get("call").zip(region),
+            form.get("drill"),
+        ) {
+            (Some(Err(why)), ..) => Some(Note::refusal(why.0)),
+            (Some(Ok(order)), ..) if order.is_fault() && !now.view.can_be_broken() => {
+                Some(Note::refusal(NO_FAULTS))
+            }
+            (Some(Ok(order)), ..) => Some(self.order(order).await),
+            (_, Some(("CreateKey", region)), _) => {
+                match key_creation::create(caller, &now, &region, form).await {
+                    Ok(id) => return Answer::See(format!("/keys/{id}")),
+                    Err(report) => Some(Note::refusal(report)),
+                }
+            }
+            (_, Some((operation, region)), _) => {
+                Some(key_call::carry_out(caller, &region, operation, form).await)
+            }
+            (_, None, _) if form.get("call").is_some() => {
+                Some(Note::refusal("the form names no Region"))
+            }
+            (.., Some("stop")) => {
                 self.drills.stop();
                 None
             }
-            Some(_) if !self.watch.fresh().await.view.can_be_broken() => Some(no_faults()),
-            Some(name) => {
-                let is_quick = form.get("pace") != Some("full");
-                self.drills.start(&self.watch, name, is_quick).await.err()
+            (.., Some(_)) if !now.view.can_be_broken() => Some(Note::refusal(NO_FAULTS)),
+            (.., Some(name)) => {
+                let started = self.drills.start(&self.watch, name, form).await;
+                started.err().map(|why| Note::refusal(why.0))
             }
-            None => None,
+            (.., None) => None,
         };
-        let note = refused.map(|refused| refusal(refused, None));
+        if note.is_some() {
+            self.watch.after_a_change().await;
+        }
         self.page(path, query, form, note).await
     }
 
-    async fn order(&self, order: Result<Order, Refused>) -> Note {
-        let can_be_broken = self.watch.fresh().await.view.can_be_broken();
-        let order = match order {
-            Ok(order) if order.is_fault() && !can_be_broken => {
-                return refusal(no_faults(), None);
-            }
-            Ok(order) => order,
-            Err(refused) => return refusal(refused, None),
-        };
-        let command = Some(order.to_string());
-        match order.give(self.watch.deployment.as_ref()).await {
-            Ok(text) => Note {
-                text,
-                command,
-                is_refusal: false,
-            },
-            Err(refused) => refusal(refused, command),
+    async fn order(&self, Order(words): Order) -> Note {
+        let deployment = self.watch.deployment.as_ref();
+        let command = command_line(deployment, &words);
+        let result = limited(deployment.perform(words)).await.flatten();
+        result
+            .map_or_else(|why| Note::refusal(why.0), Note::done)
+            .with_command(command)
+    }
+
+    /// Reads what a page that is opened will show.
+    pub(crate) async fn refresh(&self, path: &str, query: &Form) {
+        if path == "/keys" {
+            self.key_list(&self.watch.now(), query);
+        } else if path == "/" {
+            self.follow_map(&self.watch.now());
+        } else if let Some(named) = path.strip_prefix("/keys/").or(query.get("key")) {
+            self.watch
+                .prioritize(named.rsplit('/').next().unwrap_or(named));
+        }
+        let shows_keys = path != "/access" && !path.starts_with("/drills");
+        Box::pin(self.watch.refresh(shows_keys)).await;
+        if path == "/failover" {
+            self.forecasts.refresh(&self.watch).await;
         }
     }
 
@@ -139,27 +167,77 @@ impl Answers {
     }
 
     async fn look_up(&self, path: &str, query: &Form, form: &Form, note: Option<Note>) -> Answer {
-        let now = self.watch.fresh().await;
+        let now = self.watch.now();
+        let run = self.drills.run();
+        let is_drilling = run
+            .as_ref()
+            .is_some_and(|run| run.end.is_none() && run.has_own_cluster);
         let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
         let page = match parts.as_slice() {
-            [] => Some(map::page(&now, self.drills.run().as_ref())),
-            ["break"] => Some(breaking::page(&now.view, query.get("a"), query.get("b"))),
+            [] if is_drilling && query.get("own").is_none() => Some(Page {
+                tab: Tab::Map,
+                ..self.all_drills().await
+            }),
+            [] => {
+                self.follow_map(&now);
+                Some(map::page(&now, run.as_ref()))
+            }
+            ["break"] => Some(breaking::page(&now, query.get("a"), query.get("b"))),
             ["keys"] => Some(self.key_list(&now, query)),
-            ["keys", id] => Box::pin(self.key(id, query)).await,
-            ["policy"] => Box::pin(self.policy(query, form)).await,
-            ["access"] => Some(Box::pin(self.access(&now, query)).await),
-            ["failover"] => Some(crate::pages::failover::page(
-                Order::forecast(&*self.watch.deployment).await,
-            )),
-            ["drills"] => Some(self.all_drills(&now).await),
-            ["drills", name] => Some(drill_pages::runs(name, &drills::reports(name))),
+            ["keys", id] => Box::pin(self.key(&now, id, query)).await,
+            ["policy"] => Box::pin(self.policy(&now, query, form)).await,
+            ["access"] => {
+                let inquiry = Box::pin(access::inquire(&self.watch, query)).await;
+                Some(pages::access::page(
+                    &inquiry,
+                    query,
+                    &data_regions(&now.view),
+                    self.watch.caller.now(),
+                ))
+            }
+            ["failover"] => {
+                let command = command_line(
+                    &*self.watch.deployment,
+                    &["status".into(), "--if-lost".into()],
+                );
+                Some(failover::page(
+                    self.forecasts.last(&self.watch),
+                    &now.keys,
+                    query.get("lost"),
+                    &command,
+                ))
+            }
+            ["drills"] => Some(self.all_drills().await),
+            ["drills", name] => {
+                let changes = self.drills.changes(&*self.watch.deployment, name).await;
+                Some(drill_pages::confirmation(name, &changes))
+            }
             ["drills", name, run] => match drills::whole_report(name, run) {
                 Some(report) => return Answer::Document(report),
                 None => None,
             },
             _ => None,
         };
-        page.map_or(Answer::Nothing, |page| Answer::Page(page, note))
+        page.map_or(Answer::Nothing, |page| {
+            Answer::Page(self.dated(page, &now), note)
+        })
+    }
+
+    /// Adds the age of a page that may no longer be true.
+    fn dated(&self, page: Page, now: &Now) -> Page {
+        let main = html! {
+            @if let Some(at) = now.viewed_at.filter(|at| at.elapsed() > MAX_STATUS_AGE) {
+                p #outdated.trouble {
+                    "The status of the Regions is " (since(at)) " old. "
+                    @if let Some(why) = &now.refused { (why) }
+                }
+            }
+            (page.main)
+            @if page.life == Life::Still {
+                p #dated.hint { small { "As of " (self.watch.caller.now().format("%H:%M:%S")) " UTC." } }
+            }
+        };
+        Page { main, ..page }
     }
 
     /// What a page that lives is made of, as far as it says when to make it anew; none for one that
@@ -169,6 +247,12 @@ impl Answers {
         let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
         let lost: Vec<&Region> = now.lost.keys().collect();
         match parts.as_slice() {
+            _ if now.refused.is_some() && path != "/drills" => None,
+            ["failover"] => {
+                let last = self.forecasts.last(&self.watch);
+                let last = last.map(|(run, is_outdated)| (run.started_at, is_outdated));
+                Some(format!("{:p} {last:?}", Arc::as_ptr(&now.keys)))
+            }
             ["keys"] => Some(format!("{:p} {lost:?}", Arc::as_ptr(&now.keys))),
             ["keys", id] => Some(format!("{:?} {lost:?}", now.keys.all.get(*id))),
             ["drills"] => {
@@ -180,17 +264,23 @@ impl Answers {
         }
     }
 
-    async fn all_drills(&self, now: &Now) -> Page {
+    async fn all_drills(&self) -> Page {
         let known = self.drills.known(self.watch.deployment.as_ref()).await;
-        let newest = |name: &str| drills::reports(name).into_iter().next();
         let last: Vec<_> = known
             .iter()
             .flat_map(|known| known.iter())
             .filter_map(|drill| {
-                newest(&drill.name).map(|(run, report)| (drill.name.clone(), run, report))
+                drills::last_report(&drill.name)
+                    .map(|(run, report)| (drill.name.clone(), run, report))
             })
             .collect();
-        drill_pages::page(now, known, self.drills.run().as_ref(), &last)
+        drill_pages::page(&self.watch.now(), known, self.drills.run().as_ref(), &last)
+    }
+
+    fn follow_map(&self, now: &Now) {
+        for key in map::first_keys(now).0 {
+            self.watch.prioritize(&key.id);
+        }
     }
 
     fn key_list(&self, now: &Now, query: &Form) -> Page {
@@ -201,9 +291,8 @@ impl Answers {
         keys::page(now, &found)
     }
 
-    async fn key(&self, id: &str, query: &Form) -> Option<Page> {
-        let now = &self.watch.with_key(id, query.get("in")).await;
-        let key = &now.keys.load(&self.watch.caller, id).await?;
+    async fn key(&self, now: &Now, id: &str, query: &Form) -> Option<Page> {
+        let key = now.keys.all.get(id)?;
         self.watch.prioritize(id);
         let (region, place) = place(key, now, query.get("in"))?;
         let details = Details::read(&self.watch.caller, region, &place.arn).await;
@@ -216,12 +305,11 @@ impl Answers {
         }))
     }
 
-    /// By id, ARN or alias.
-    async fn policy(&self, query: &Form, form: &Form) -> Option<Page> {
+    /// By id or ARN.
+    async fn policy(&self, now: &Now, query: &Form, form: &Form) -> Option<Page> {
         let named = query.get("key")?;
         let id = named.rsplit('/').next()?;
-        let now = &self.watch.with_key(id, query.get("in")).await;
-        let key = &now.keys.load(&self.watch.caller, id).await?;
+        let key = now.keys.all.get(id)?;
         let (region, place) = place(key, now, query.get("in"))?;
         // Another Region's policy must not be offered in its place.
         if query.get("in").is_some_and(|name| name != region.as_str()) {
@@ -238,6 +326,7 @@ impl Answers {
                     key,
                     region,
                     text: "",
+                    base: None,
                     effects: Err(Refused(why)),
                 }));
             }
@@ -260,92 +349,13 @@ impl Answers {
             key,
             region,
             text: &text,
+            base: match form.get("base").filter(|_| form.get("call").is_none()) {
+                // A preview does not say that the policy has changed, so the next save must.
+                Some(base) => Some(base.to_owned()),
+                None => (!in_force.is_empty()).then(|| policy_text::fingerprint(&in_force)),
+            },
             effects,
         }))
-    }
-
-    async fn access(&self, now: &Now, query: &Form) -> Page {
-        let said = query.get("said").unwrap_or_default();
-        let denial = Denial::read(said);
-        let needs_key = |it: &Denial| it.key.is_none() && questions::is_about_key(&it.action);
-        let trouble = match (&denial, said) {
-            (_, "") => None,
-            (None, _) => Some(
-                "That text contains no denial. Expected: `User: … is not authorized to perform: \
-                 …`.",
-            ),
-            (Some(denial), _) if needs_key(denial) && query.get("key").is_none() => {
-                Some("The error does not name the key. Select it, or enter it in the form below.")
-            }
-            _ => None,
-        };
-        let names_no_key = denial.as_ref().is_some_and(needs_key);
-        let which = match names_no_key && trouble.is_some() {
-            true => own_keys(now),
-            false => Vec::new(),
-        };
-        let denial = denial.unwrap_or_default();
-        let own = |name: &str, of_log: String| query.get(name).map_or(of_log, str::to_owned);
-        let key = own("key", denial.key.unwrap_or_default());
-        let question = Question {
-            principal: own("who", denial.who),
-            action: own("what", denial.action),
-            key: (!key.is_empty()).then_some(key),
-            context: pairs(query.get("context").unwrap_or_default()),
-        };
-        let regions = data_regions(&now.view);
-        let named = query.get("in").and_then(|name| name.parse().ok());
-        let region: Option<Region> = question
-            .key
-            .as_deref()
-            .and_then(region_of)
-            .or(named)
-            .or_else(|| regions.first().cloned());
-        let is_complete = !question.principal.is_empty() && !question.action.is_empty();
-        let answer = match &region {
-            Some(region) if is_complete && trouble.is_none() => {
-                Some(self.explain(region, &question).await)
-            }
-            _ => None,
-        };
-        let denied = match &region {
-            Some(region) => events::denied(&self.watch.caller, region).await,
-            None => Err(crate::caller::Refusal {
-                code: "Unavailable".into(),
-                message: "no Region responds".into(),
-            }),
-        };
-        access::page(&access::Shown {
-            said,
-            trouble,
-            which,
-            question,
-            regions,
-            region,
-            answer: answer.as_ref(),
-            denied,
-            time: self.watch.caller.now(),
-        })
-    }
-
-    async fn explain(&self, region: &Region, question: &Question) -> access::Answer {
-        let asked = self
-            .watch
-            .deployment
-            .explain(region, vec![question.clone()])
-            .await;
-        let none = || Refused("there is no response".into());
-        let explanation = asked.and_then(|mut answers| answers.pop().ok_or_else(none)?);
-        let texts = match &explanation {
-            Ok(explanation) => questions::texts(&self.watch.caller, region, explanation).await,
-            Err(_) => Vec::new(),
-        };
-        access::Answer {
-            region: region.clone(),
-            question: question.clone(),
-            explanation,
-            texts,
-        }
     }
 }
 
@@ -361,35 +371,4 @@ fn place<'a>(
     let main = key.main().filter(|(region, _)| answers(region));
     let other = || key.places.iter().find(|(region, _)| answers(region));
     named.or(main).or_else(other).or_else(|| key.main())
-}
-
-/// The keys that people made, by name and ARN.
-fn own_keys(now: &Now) -> Vec<(String, String)> {
-    let keys = now.keys.search("").into_iter().filter(|key| !key.is_ours());
-    // The message does not name its Region either, and each replica has its own policy.
-    let named = keys.flat_map(|key| {
-        let places = key.places.iter();
-        places.map(|(region, place)| (format!("{} in {region}", key.name()), place.arn.clone()))
-    });
-    named.take(MOST_KEYS).collect()
-}
-
-/// `KEY=VALUE`, a line each.
-fn pairs(text: &str) -> Vec<(String, String)> {
-    let pairs = text.lines().filter_map(|line| line.trim().split_once('='));
-    pairs
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .collect()
-}
-
-fn no_faults() -> Refused {
-    Refused("fault injection is only available in local clusters".into())
-}
-
-fn refusal(refused: Refused, command: Option<String>) -> Note {
-    Note {
-        text: refused.0,
-        command,
-        is_refusal: true,
-    }
 }

@@ -42,6 +42,14 @@ impl Refusal {
     pub(crate) fn is_silence(&self) -> bool {
         self.code == SILENCE
     }
+
+    /// Describes the failure of a change, which may have taken effect if nobody has refused it.
+    pub(crate) fn outcome(&self) -> String {
+        match self.is_silence() {
+            true => format!("It is unknown whether this was done: {}", self.message),
+            false => self.to_string(),
+        }
+    }
 }
 
 impl Caller {
@@ -71,7 +79,7 @@ impl Caller {
         Ok(self)
     }
 
-    fn endpoint(&self, region: &Region) -> &Endpoint {
+    pub(crate) fn endpoint(&self, region: &Region) -> &Endpoint {
         self.others.get(region).unwrap_or(&self.endpoint)
     }
 
@@ -110,20 +118,6 @@ impl Caller {
         // The server itself waits ten seconds for a silent node.
         self.call(&CLOUDTRAIL, region, "LookupEvents", body, 2 * PATIENCE)
             .await
-    }
-
-    /// Returns the names of the account's first users.
-    pub(crate) async fn user_names(&self, region: &Region) -> Result<Vec<String>, Refusal> {
-        let input = json!({ "MaxItems": "100" });
-        let page = self
-            .call(&IAM, region, "ListUsers", input, PATIENCE)
-            .await?;
-        let users = page
-            .get("Users")
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten();
-        Ok(users.map(|user| text(user, "/UserName")).collect())
     }
 
     pub(crate) async fn role_arn(&self, region: &Region, name: &str) -> Result<String, Refusal> {

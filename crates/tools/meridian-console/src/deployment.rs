@@ -3,6 +3,7 @@
 
 use futures::future::BoxFuture;
 use kms_types::Region;
+use std::path::Path;
 use tokio::process::Command;
 
 /// An answer that may take a while.
@@ -13,17 +14,18 @@ pub trait Deployment: Send + Sync {
     /// What is there now.
     fn view(&self) -> Reply<'_, View>;
 
-    /// Whether callers may do something in `region`, and which statements say so.
-    fn explain<'a>(
-        &'a self,
-        region: &'a Region,
-        questions: Vec<Question>,
-    ) -> Reply<'a, Vec<Result<Explanation, Refused>>>;
+    /// Returns the view of a drill's own cluster, which is in `dir`.
+    fn drill_view<'a>(&'a self, _dir: &'a Path) -> Reply<'a, View> {
+        Box::pin(async { Err(Refused("drills need a local cluster".into())) })
+    }
+
+    /// Returns the flags with which a command in a terminal selects this deployment.
+    fn flags(&self) -> Vec<String>;
 
     /// Runs a fault or a promotion, given as the words of its command. Returns its result as text.
     fn perform(&self, words: Vec<String>) -> Reply<'_, String>;
 
-    /// This program with these words about this deployment, for a drill or a forecast.
+    /// This program with these words about this deployment, for a drill or a query.
     fn program(&self, words: &[String]) -> Result<Command, Refused>;
 }
 
@@ -70,6 +72,8 @@ pub struct RegionView {
     pub availability: kms_types::Availability,
     /// What needs attention.
     pub alarms: Vec<String>,
+    /// Differs after each change of a key. `None` if no leader reports it.
+    pub revision: Option<u64>,
     /// The node that leads.
     pub leader: Option<u64>,
     /// The other Regions, as its leader hears them.
@@ -134,56 +138,6 @@ pub struct LinkFault {
     pub one_way: bool,
 }
 
-/// May this caller do that?
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Question {
-    /// An account id, the ARN of a principal, or the name of a service.
-    pub principal: String,
-    /// For example `kms:Decrypt`.
-    pub action: String,
-    /// Key id, ARN or alias.
-    pub key: Option<String>,
-    /// Condition keys of the request.
-    pub context: Vec<(String, String)>,
-}
-
-/// What decides a call.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Explanation {
-    /// The caller's ARN.
-    pub caller: String,
-    /// The key's ARN, or `*`.
-    pub resource: String,
-    /// The call may go on.
-    pub is_allowed: bool,
-    /// Which statements decided, or whose consent was missing.
-    pub reason: String,
-    /// Every policy that has a say.
-    pub policies: Vec<PolicyTrace>,
-}
-
-/// One policy, statement by statement.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PolicyTrace {
-    /// `identity`, `resource`, `boundary` or `session`.
-    pub source: String,
-    /// Its name.
-    pub name: String,
-    /// Its statements, in order.
-    pub statements: Vec<StatementTrace>,
-}
-
-/// Whether one statement applies.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StatementTrace {
-    /// The Sid.
-    pub sid: Option<String>,
-    /// `Allow` or `Deny`.
-    pub effect: String,
-    /// What keeps it from applying; none when it applies.
-    pub missed: Option<String>,
-}
-
 impl View {
     /// Faults can be ordered.
     pub(crate) fn can_be_broken(&self) -> bool {
@@ -193,6 +147,11 @@ impl View {
     /// The Regions that hold keys.
     pub(crate) fn data_regions(&self) -> impl Iterator<Item = &RegionView> {
         self.regions.iter().filter(|region| !region.is_witness)
+    }
+
+    /// Whether enough Regions serve to agree on a shared change.
+    pub(crate) fn has_majority(&self) -> bool {
+        2 * self.regions.iter().filter(|region| region.serves()).count() > self.regions.len()
     }
 
     /// The Region of this name.

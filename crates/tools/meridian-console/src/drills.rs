@@ -1,10 +1,8 @@
-//! Drills: `meridian drill run` on this deployment, its lines as they come, and the reports of all
-//! runs, where the command keeps them.
+//! Runs `meridian drill run`, and reads the reports that it keeps.
 
 use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
 use std::{
-    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     process::Stdio,
@@ -18,7 +16,9 @@ use tokio::{
 };
 
 use crate::{
-    deployment::{Deployment, Refused},
+    deployment::{Deployment, Purpose, Refused, View},
+    form::Form,
+    program::query,
     watch::Watch,
 };
 
@@ -33,6 +33,7 @@ const MENDING: Duration = Duration::from_secs(60);
 pub(crate) struct Drill {
     pub(crate) name: String,
     pub(crate) description: String,
+    pub(crate) needs_application: bool,
 }
 
 #[derive(Deserialize)]
@@ -47,39 +48,21 @@ pub(crate) struct Run {
     pub(crate) begin: Instant,
     /// What it has said.
     pub(crate) lines: Vec<String>,
-    /// How it ended.
-    pub(crate) end: Option<(Duration, End)>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
-    Held,
-    /// A check failed, or it could not be carried out.
-    Failed,
+    pub(crate) has_own_cluster: bool,
+    /// Its cluster, while that responds.
+    pub(crate) view: Option<Arc<View>>,
+    /// How long it took, and its verdict.
+    pub(crate) end: Option<(Duration, &'static str)>,
 }
 
 /// The part of `report.json` that pages show.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Report {
-    pub(crate) description: String,
     pub(crate) started: String,
-    pub(crate) command: String,
-    pub(crate) passed: bool,
     pub(crate) verdict: String,
     /// Only a report of version 2 has it, and is then inconclusive with the verdict `failed`.
     pub(crate) outcome: String,
-    pub(crate) end_ms: u64,
-    pub(crate) checks: Vec<Check>,
-    pub(crate) figures: BTreeMap<String, serde_json::Value>,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Check {
-    pub(crate) name: String,
-    pub(crate) held: bool,
-    pub(crate) detail: String,
 }
 
 /// Starts drills, one at a time, and finds their reports.
@@ -94,12 +77,8 @@ impl Drills {
     /// Those that come with the program.
     pub(crate) async fn known(&self, deployment: &dyn Deployment) -> Result<&[Drill], Refused> {
         let known = self.known.get_or_try_init(async || {
-            let words = ["drill", "list", "--json"].map(str::to_owned);
-            let output = deployment.program(&words)?.output().await;
-            let output = output.map_err(|error| Refused(error.to_string()))?;
-            let list: Result<List, _> = serde_json::from_slice(&output.stdout);
-            list.map(|list| list.drills)
-                .map_err(|error| Refused(error.to_string()))
+            let (list, _): (List, _) = query(deployment, &["drill".into(), "list".into()]).await?;
+            Ok(list.drills)
         });
         known.await.map(Vec::as_slice)
     }
@@ -109,22 +88,54 @@ impl Drills {
         self.lock().clone()
     }
 
-    /// Starts one on the deployment that is shown.
+    /// Returns the command for a drill that the console offers.
+    async fn command(
+        &self,
+        deployment: &dyn Deployment,
+        name: &str,
+        flags: &[&str],
+    ) -> Result<Vec<String>, Refused> {
+        let mut known = self.known(deployment).await?.iter();
+        match known.any(|drill| drill.name == name && !drill.needs_application) {
+            true => Ok(["drill", "run", name]
+                .iter()
+                .chain(flags)
+                .map(|word| (*word).to_owned())
+                .collect()),
+            false => Err(Refused(format!("the console cannot run `{name}`"))),
+        }
+    }
+
+    /// Returns what a drill would change on the deployment, or why it cannot run there.
+    pub(crate) async fn changes(
+        &self,
+        deployment: &dyn Deployment,
+        name: &str,
+    ) -> Result<Vec<String>, Refused> {
+        #[derive(Deserialize)]
+        struct DryRun {
+            changes: Vec<String>,
+        }
+        let words = self
+            .command(deployment, name, &["--quick", "--use-running", "--dry-run"])
+            .await?;
+        Ok(query::<DryRun>(deployment, &words).await?.0.changes)
+    }
+
+    /// Starts the drill that a form asks for.
     pub(crate) async fn start(
         self: &Arc<Self>,
         watch: &Arc<Watch>,
         name: &str,
-        is_quick: bool,
+        form: &Form,
     ) -> Result<(), Refused> {
-        let known = self.known(watch.deployment.as_ref()).await?;
-        if !known.iter().any(|drill| drill.name == name) {
-            return Err(Refused(format!("there is no drill `{name}`")));
-        }
-        let quick = is_quick.then_some("--quick");
-        let words = ["drill", "run", name, "--use-running"]
-            .into_iter()
-            .chain(quick);
-        let words: Vec<String> = words.map(str::to_owned).collect();
+        let has_own_cluster = form.get("cluster").is_none();
+        let flags: &[&str] = match form.get("pace") {
+            _ if !has_own_cluster => &["--quick", "--use-running"],
+            Some("full") => &[],
+            _ => &["--quick"],
+        };
+        let words = self.command(watch.deployment.as_ref(), name, flags).await?;
         let mut program: Command = watch.deployment.program(&words)?;
         program
             .stdout(Stdio::null())
@@ -141,19 +152,45 @@ impl Drills {
             name: name.to_owned(),
             begin: Instant::now(),
             lines: Vec::new(),
+            has_own_cluster,
+            view: None,
             end: None,
         });
         drop(run);
-        tokio::spawn(self.clone().follow(child, watch.clone()));
+        let drills = self.clone();
+        let watch = watch.clone();
+        let name = name.to_owned();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = drills.follow(child, &watch) => {}
+                () = drills.follow_cluster(&name, &watch), if has_own_cluster => {}
+            }
+        });
         Ok(())
     }
 
     /// Has the drill that runs end, and mend what it broke.
     pub(crate) fn stop(&self) {
-        self.stop.notify_one();
+        self.stop.notify_waiters();
     }
 
-    async fn follow(self: Arc<Self>, mut child: Child, watch: Arc<Watch>) {
+    async fn follow_cluster(&self, name: &str, watch: &Watch) {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let newest = run_names(name).into_iter().next();
+            if let Some(dir) = newest.and_then(|run| folder(&[name, &run, "cluster"])) {
+                let view = watch.deployment.drill_view(&dir).await.ok();
+                // Its faults are the drill's business.
+                let view = view.map(|view| View {
+                    purpose: Purpose::Service,
+                    ..view
+                });
+                self.change(|run| run.view = view.map(Arc::new));
+            }
+        }
+    }
+
+    async fn follow(&self, mut child: Child, watch: &Watch) {
         let lines = child
             .stderr
             .take()
@@ -177,10 +214,14 @@ impl Drills {
             }
         }
         let ended = tokio::time::timeout(MENDING, child.wait()).await;
-        let held = matches!(ended, Ok(Ok(status)) if status.success());
-        let end = if held { End::Held } else { End::Failed };
-        self.change(|run| run.end = Some((run.begin.elapsed(), end)));
-        watch.after_a_change().await;
+        let verdict = match ended.ok().and_then(|status| status.ok()?.code()) {
+            Some(0) => "passed",
+            Some(1) => "failed",
+            Some(3) => "inconclusive",
+            _ => "interrupted",
+        };
+        self.change(|run| run.end = Some((run.begin.elapsed(), verdict)));
+        watch.tell();
     }
 
     fn change(&self, change: impl FnOnce(&mut Run)) {
@@ -202,8 +243,8 @@ async fn interrupt(child: &Child) {
     }
 }
 
-/// The runs of a drill that have a report, the newest first.
-pub(crate) fn reports(drill: &str) -> Vec<(String, Report)> {
+/// The folders of a drill's runs, the newest first.
+fn run_names(drill: &str) -> Vec<String> {
     let entries = folder(&[drill]).and_then(|folder| fs::read_dir(folder).ok());
     let names = entries.into_iter().flatten().flatten();
     let mut names: Vec<String> = names
@@ -213,11 +254,16 @@ pub(crate) fn reports(drill: &str) -> Vec<(String, Report)> {
         .collect();
     names.sort_unstable();
     names.reverse();
+    names
+}
+
+/// The newest run of a drill that has a report.
+pub(crate) fn last_report(drill: &str) -> Option<(String, Report)> {
     let read = |name: String| {
         let text = fs::read(folder(&[drill, &name, "report.json"])?).ok()?;
         Some((name, serde_json::from_slice(&text).ok()?))
     };
-    names.into_iter().take(50).filter_map(read).collect()
+    run_names(drill).into_iter().find_map(read)
 }
 
 /// The whole report of a run, as the command has written it.

@@ -17,8 +17,14 @@ impl Form {
         said.find(|value| !value.is_empty())
     }
 
+    /// Returns every value of this name, exactly as it was sent.
+    pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.pairs()
+            .filter_map(move |(found, value)| (found == name).then_some(value))
+    }
+
     /// All pairs.
-    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
         self.0
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()))

@@ -13,7 +13,7 @@ use std::{
 
 use crate::{
     caller::{Caller, Refusal, key_metadata},
-    key_call,
+    key_creation,
 };
 
 /// How many beats are shown.
@@ -283,7 +283,9 @@ async fn replicate(
             _ => {}
         }
     }
-    key_call::name(caller, region, key, ALIAS).await
+    key_creation::name(caller, region, key, ALIAS)
+        .await
+        .map(drop)
 }
 
 fn text_of(answer: &Value, name: &str) -> String {

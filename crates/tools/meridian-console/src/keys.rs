@@ -6,10 +6,14 @@ use kms_client::{KeyDescription, KeyRestriction, MultiRegionConfiguration, Pager
 use kms_types::Region;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
 
 use crate::{
     caller::{Caller, Refusal},
+    deployment::RegionView,
     heart,
 };
 
@@ -17,8 +21,10 @@ use crate::{
 pub(crate) const MAX_KEYS: usize = 100_000;
 /// The maximum number of DescribeKey requests to a Region in one refresh.
 pub(crate) const DESCRIBE_BATCH: usize = 1_000;
+/// How many recently shown keys are kept current.
+pub(crate) const MAX_SHOWN_KEYS: usize = 200;
 /// Listing stops after this many grants or rotations of a key.
-const MAX_DETAILS: usize = 1_000;
+pub(crate) const MAX_DETAILS: usize = 1_000;
 const AT_ONCE: usize = 8;
 
 /// One key, in all Regions that have it.
@@ -56,9 +62,16 @@ pub(crate) struct Place {
     pub(crate) is_loading: bool,
     #[serde(skip)]
     pub(crate) restriction: KeyRestriction,
+    /// When it was described, and the Region's revision at that time.
+    #[serde(skip)]
+    described: Option<(Instant, Option<u64>)>,
 }
 
 impl Place {
+    fn is_current(&self, revision: Option<u64>) -> bool {
+        revision.is_some() && self.described.is_some_and(|(_, seen)| seen == revision)
+    }
+
     pub(crate) fn effective_state(&self) -> &str {
         self.restriction.effective_state(&self.key_state)
     }
@@ -74,6 +87,8 @@ pub(crate) struct Keys {
     pub(crate) unread: BTreeMap<Region, Refusal>,
     /// Keys that are due for DescribeKey but did not fit into the last batch, longest wait first.
     backlog: BTreeMap<Region, Vec<String>>,
+    /// The revision at which each Region was listed.
+    revisions: BTreeMap<Region, Option<u64>>,
 }
 
 /// The user's keys of a lost Region, counted by their replicas in the surviving Regions.
@@ -91,8 +106,10 @@ pub(crate) struct ReplicaCoverage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Look {
     All,
-    /// Those that are new, changing state, or in the backlog.
+    /// Those that are new, in the backlog, or shown and older than their Region's last change.
     New,
+    /// The most urgent of those, for a page that somebody waits for.
+    Shown,
 }
 
 /// What one Region lists.
@@ -157,7 +174,7 @@ impl Keys {
     /// Lists all keys and describes one batch of them, starting with those that pages have `shown`.
     pub(crate) async fn read(
         caller: &Caller,
-        regions: &[Region],
+        regions: &[&RegionView],
         before: &Self,
         look: Look,
         shown: &[String],
@@ -167,28 +184,71 @@ impl Keys {
             .map(async |region| (region, list(caller, region, before, look, shown).await));
         let mut now = Self::default();
         for (region, listed) in join_all(asked).await {
+            now.revisions.insert(region.name.clone(), region.revision);
             match listed {
-                Ok(listed) => now.add(region, listed),
+                Ok(listed) => now.add(&region.name, listed),
                 Err(refusal) => {
-                    now.unread.insert(region.clone(), refusal);
+                    now.unread.insert(region.name.clone(), refusal);
                 }
             }
         }
         now.remember(before);
-        now.all.values_mut().for_each(join);
+        now.join();
         now
     }
 
-    /// Returns a key, and describes it first if the batches have not reached it yet.
-    pub(crate) async fn load(&self, caller: &Caller, id: &str) -> Option<Key> {
-        let mut key = self.all.get(id)?.clone();
-        for (region, place) in &mut key.places {
-            if place.is_loading && !self.unread.contains_key(region) {
-                *place = describe(caller, region, place.clone()).await;
+    /// Returns `true` if reading again would find nothing new about the list or the `shown` keys.
+    pub(crate) fn is_current(&self, regions: &[&RegionView], look: Look, shown: &[String]) -> bool {
+        let is_current = |region: &&RegionView| {
+            let RegionView { name, revision, .. } = region;
+            let mut places = shown
+                .iter()
+                .filter_map(|id| self.all.get(id)?.places.get(name));
+            match (region.serves(), self.unread.contains_key(name)) {
+                (true, false) => {
+                    revision.is_some()
+                        && self.revisions.get(name) == Some(revision)
+                        && (look == Look::Shown || self.backlog.get(name).is_none_or(Vec::is_empty))
+                        && places.all(|place| place.is_current(*revision))
+                }
+                (serves, is_unread) => !serves && is_unread,
             }
+        };
+        look != Look::All && regions.len() == self.revisions.len() && regions.iter().all(is_current)
+    }
+
+    /// Returns when the oldest details were read that may have changed since, in these Regions.
+    pub(crate) fn outdated_since(&self, includes: impl Fn(&Region) -> bool) -> Option<Instant> {
+        let places = self.all.values().flat_map(|key| &key.places);
+        let outdated = places.filter(|(region, place)| {
+            includes(region) && !place.is_current(self.revisions.get(*region).copied().flatten())
+        });
+        outdated
+            .filter_map(|(_, place)| Some(place.described?.0))
+            .min()
+    }
+
+    /// Derives each key's members and primary from its newest description in a live Region.
+    fn join(&mut self) {
+        for key in self.all.values_mut() {
+            key.members = key.places.keys().cloned().collect();
+            let said = key.places.iter().filter_map(|(region, place)| {
+                let configuration = place.multi_region_configuration.as_ref()?;
+                // A former primary that is cut off still names itself.
+                let names_another = configuration.primary_key.region != region.as_str();
+                let is_current = place.is_current(self.revisions.get(region).copied().flatten());
+                let is_live = !self.unread.contains_key(region);
+                Some(((is_live, is_current, names_another), configuration))
+            });
+            let Some((_, configuration)) = said.max_by_key(|(rank, _)| *rank) else {
+                key.primary = key.places.keys().next().cloned();
+                continue;
+            };
+            key.primary = configuration.primary_key.region.parse().ok();
+            let replicas = configuration.replica_keys.iter();
+            let replicas = replicas.filter_map(|copy| copy.region.parse().ok());
+            key.members.extend(replicas.chain(key.primary.clone()));
         }
-        join(&mut key);
-        Some(key)
     }
 
     pub(crate) fn loading_count(&self) -> usize {
@@ -215,7 +275,7 @@ impl Keys {
     /// Splits a Region's keys into those to describe, most urgent first, and the others.
     fn split_due(
         &self,
-        region: &Region,
+        (region, revision): (&Region, Option<u64>),
         places: Vec<Place>,
         look: Look,
         shown: &[String],
@@ -227,7 +287,10 @@ impl Keys {
             place.is_loading || ["Creating", "Updating"].contains(&place.key_state.as_str())
         };
         let (mut due, others): (Vec<Place>, _) = places.into_iter().partition(|place| {
-            look == Look::All || is_unsettled(place) || positions.contains_key(&place.key_id)
+            look == Look::All
+                || is_unsettled(place)
+                || positions.contains_key(&place.key_id)
+                || shown.contains(&place.key_id) && !place.is_current(revision)
         });
         due.sort_by_cached_key(|place| {
             let position = positions.get(&place.key_id).unwrap_or(&usize::MAX);
@@ -316,30 +379,21 @@ impl Keys {
     }
 }
 
-/// What its places say together.
-fn join(key: &mut Key) {
-    key.members = key.places.keys().cloned().collect();
-    let said = key
-        .places
-        .values()
-        .find_map(|place| place.multi_region_configuration.clone());
-    let Some(configuration) = said else {
-        key.primary = key.places.keys().next().cloned();
-        return;
-    };
-    key.primary = configuration.primary_key.region.parse().ok();
-    let replicas = configuration.replica_keys.iter();
-    let replicas = replicas.filter_map(|copy| copy.region.parse().ok());
-    key.members.extend(replicas.chain(key.primary.clone()));
-}
-
 async fn list(
     caller: &Caller,
-    region: &Region,
+    view: &RegionView,
     before: &Keys,
     look: Look,
     shown: &[String],
 ) -> Result<Listed, Refusal> {
+    let region = &view.name;
+    // A frozen Region would keep every page waiting.
+    if !view.serves() {
+        return Err(Refusal {
+            code: "Unavailable".into(),
+            message: format!("{region} does not serve"),
+        });
+    }
     let (keys, aliases) = futures::try_join!(
         pages(
             caller,
@@ -376,11 +430,16 @@ async fn list(
         }))
     };
     let places = keys.iter().filter_map(last_seen).collect();
-    let (mut batch, mut places) = before.split_due(region, places, look, shown);
-    let waiting = batch.split_off(batch.len().min(DESCRIBE_BATCH));
+    let (mut batch, mut places) = before.split_due((region, view.revision), places, look, shown);
+    let limit = if look == Look::Shown {
+        MAX_SHOWN_KEYS
+    } else {
+        DESCRIBE_BATCH
+    };
+    let waiting = batch.split_off(batch.len().min(limit));
     let backlog = waiting.iter().map(|place| place.key_id.clone()).collect();
     places.extend(waiting);
-    let described = stream::iter(batch).map(|place| describe(caller, region, place));
+    let described = stream::iter(batch).map(|place| describe(caller, view, place));
     places.extend(
         described
             .buffer_unordered(AT_ONCE)
@@ -396,15 +455,26 @@ async fn list(
     })
 }
 
-async fn describe(caller: &Caller, region: &Region, listed: Place) -> Place {
+async fn describe(caller: &Caller, region: &RegionView, listed: Place) -> Place {
     let input = json!({ "KeyId": listed.key_id });
-    let response = caller.kms(region, "DescribeKey", input).await.ok();
+    let response = caller.kms(&region.name, "DescribeKey", input).await;
+    // Only a denial will be the same the next time.
+    let is_final = response
+        .as_ref()
+        .err()
+        .is_none_or(|it| it.code.starts_with("AccessDenied"));
     // Pages show an empty state as "details unavailable".
-    response.as_ref().and_then(read_place).unwrap_or(Place {
-        key_id: listed.key_id,
-        arn: listed.arn,
-        ..Place::default()
-    })
+    let place = response
+        .ok()
+        .as_ref()
+        .and_then(read_place)
+        .unwrap_or(Place {
+            key_id: listed.key_id,
+            arn: listed.arn,
+            ..Place::default()
+        });
+    let described = is_final.then(|| (Instant::now(), region.revision));
+    Place { described, ..place }
 }
 
 /// Returns `None` if the response has no valid `KeyMetadata`.
@@ -477,11 +547,12 @@ mod tests {
         let mut places = ["fresh", "waiting", "new", "shown"].map(|id| place(id, &[]));
         places[2].is_loading = true;
         let due = |look| -> Vec<String> {
-            let (due, _) = keys.split_due(&region, places.to_vec(), look, &["shown".into()]);
+            let (due, _) =
+                keys.split_due((&region, None), places.to_vec(), look, &["shown".into()]);
             due.into_iter().map(|place| place.key_id).collect()
         };
         assert_eq!(due(Look::All), ["shown", "new", "waiting", "fresh"]);
-        assert_eq!(due(Look::New), ["new", "waiting"]);
+        assert_eq!(due(Look::New), ["shown", "new", "waiting"]);
     }
 
     #[test]
@@ -514,7 +585,7 @@ mod tests {
             ]),
         );
         before.add(&left, listed(vec![place("mrk-1", &["eu-west-1"])]));
-        before.all.values_mut().for_each(join);
+        before.join();
         assert_eq!(before.led_by(&lost), 1);
         assert_eq!(before.coverage(&lost, &[&left]).unavailable, 1);
         let mut now = Keys::default();
@@ -525,9 +596,14 @@ mod tests {
         now.unread.insert(lost.clone(), refusal);
         now.add(&left, listed(vec![place("mrk-1", &["eu-west-1"])]));
         now.remember(&before);
-        now.all.values_mut().for_each(join);
+        now.join();
         assert_eq!(now.led_by(&lost), 1);
         assert_eq!(now.coverage(&lost, &[&left]).unavailable, 1);
         assert_eq!(now.search("PAYM")[0].members.len(), 2);
+        let survivor = now.all.get_mut("mrk-1").unwrap().places.get_mut(&left);
+        let configuration = survivor.unwrap().multi_region_configuration.as_mut();
+        configuration.unwrap().primary_key.region = left.to_string();
+        now.join();
+        assert_eq!((now.led_by(&lost), now.led_by(&left)), (0, 1));
     }
 }

@@ -11,6 +11,7 @@
 //!                     deployment.rs ◄── nodes, faults ───┼─── keys, heartbeat ──► caller.rs ══signed══► KMS
 //! ```
 
+mod access;
 mod answer;
 mod assets;
 mod caller;
@@ -18,24 +19,26 @@ mod deployment;
 mod details;
 mod drills;
 mod events;
+mod forecast;
 mod form;
 mod guard;
 mod heart;
 mod key_call;
+mod key_creation;
 mod key_query;
 mod keys;
 mod order;
 mod pages;
 mod policy_text;
 mod port;
+mod program;
 mod questions;
 mod story;
 mod watch;
 
 pub use caller::Caller;
 pub use deployment::{
-    Deployment, Explanation, LinkFault, Node, Peer, PolicyTrace, Process, Purpose, Question,
-    Refused, RegionView, Reply, StatementTrace, View,
+    Deployment, LinkFault, Node, Peer, Process, Purpose, Refused, RegionView, Reply, View,
 };
 pub use guard::Token;
 pub use port::{Console, serve};

@@ -3,6 +3,7 @@
 
 use kms_failover::document;
 use serde_json::{Value, json};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// A statement's members in the order in which everybody writes them.
 const MEMBERS: [&str; 8] = [
@@ -18,57 +19,20 @@ const MEMBERS: [&str; 8] = [
 
 /// The same document with a line for each member. What is no JSON stays as it is.
 pub(crate) fn indented(text: &str) -> String {
-    if serde_json::from_str::<Value>(text).is_err() {
-        return text.to_owned();
+    // A `Value` would sort the members.
+    let mut input = serde_json::Deserializer::from_str(text);
+    let mut output = Vec::new();
+    match serde_transcode::transcode(&mut input, &mut serde_json::Serializer::pretty(&mut output)) {
+        Ok(()) if input.end().is_ok() => String::from_utf8_lossy(&output).into_owned(),
+        _ => text.to_owned(),
     }
-    let mut out = String::new();
-    let mut depth = 0_usize;
-    let mut in_string = false;
-    let mut escaped = false;
-    let mut characters = text.chars().peekable();
-    while let Some(character) = characters.next() {
-        if in_string {
-            out.push(character);
-            in_string = escaped || character != '"';
-            escaped = !escaped && character == '\\';
-            continue;
-        }
-        match character {
-            '"' => {
-                in_string = true;
-                out.push(character);
-            }
-            '{' | '[' => {
-                out.push(character);
-                while characters.next_if(|next| next.is_whitespace()).is_some() {}
-                match characters.next_if(|next| ['}', ']'].contains(next)) {
-                    Some(end) => out.push(end),
-                    None => {
-                        depth += 1;
-                        line(&mut out, depth);
-                    }
-                }
-            }
-            '}' | ']' => {
-                depth = depth.saturating_sub(1);
-                line(&mut out, depth);
-                out.push(character);
-            }
-            ',' => {
-                out.push(character);
-                line(&mut out, depth);
-            }
-            ':' => out.push_str(": "),
-            space if space.is_whitespace() => {}
-            other => out.push(other),
-        }
-    }
-    out
 }
 
-fn line(out: &mut String, depth: usize) {
-    out.push('\n');
-    out.extend(std::iter::repeat_n("  ", depth));
+/// Returns a value by which a form notices that the policy has changed.
+pub(crate) fn fingerprint(text: &str) -> String {
+    BuildHasherDefault::<DefaultHasher>::new()
+        .hash_one(text)
+        .to_string()
 }
 
 /// One statement of a document, counted from 0, as text.

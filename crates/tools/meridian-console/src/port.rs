@@ -115,6 +115,7 @@ impl Port {
         match (&head.method, path) {
             (&Method::GET, "/live") => self.live(query.get("of").unwrap_or("/")),
             (&Method::GET, _) => {
+                self.answers.refresh(path, &query).await;
                 self.show(
                     self.answers
                         .page(path, &query, &Form::default(), None)

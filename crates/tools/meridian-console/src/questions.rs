@@ -1,5 +1,4 @@
-//! From "Decrypt was denied" in a log to the statement that did it; and what a policy would change
-//! before it is put.
+//! What a policy would change before it is put.
 
 use kms_failover::{
     account::IamName,
@@ -11,45 +10,7 @@ use kms_types::Region;
 use serde_json::{Value, json};
 use std::fmt::Display;
 
-use crate::{
-    caller::Caller,
-    deployment::{Explanation, Refused},
-    details,
-    policy_text::statement,
-};
-
-/// What a refusal says of itself.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Denial {
-    pub(crate) who: String,
-    pub(crate) action: String,
-    /// Refusals that would tell strangers which keys there are name none.
-    pub(crate) key: Option<String>,
-}
-
-impl Denial {
-    /// Finds the sentence of AWS in whatever a log has around it.
-    pub(crate) fn read(text: &str) -> Option<Self> {
-        let word = |after: &str| {
-            let rest = text.split_once(after)?.1;
-            let word = rest
-                .split(|c: char| c.is_whitespace() || "\"',;".contains(c))
-                .next()?;
-            let word = word.trim_end_matches('.');
-            (!word.is_empty()).then(|| word.to_owned())
-        };
-        Some(Self {
-            who: word("User: ")?,
-            action: word("is not authorized to perform: ")?,
-            key: word("on resource: ").filter(|arn| arn.starts_with("arn:")),
-        })
-    }
-}
-
-/// The Region of an ARN.
-pub(crate) fn region_of(arn: &str) -> Option<Region> {
-    arn.split(':').nth(3)?.parse().ok()
-}
+use crate::{caller::Caller, deployment::Refused};
 
 /// Returns who gains and loses if a key's policy changes from `old` to `new`.
 pub(crate) fn effect(key: &ReplicaName, new: &str, old: &str) -> Result<AccessEffect, Refused> {
@@ -93,48 +54,9 @@ pub(crate) async fn principal(caller: &Caller, region: &Region, who: &str) -> Va
     }
 }
 
-/// The statements of an explanation as they are written: source, policy, index, text. Only policies
-/// that this caller may read.
-pub(crate) async fn texts(
-    caller: &Caller,
-    region: &Region,
-    explanation: &Explanation,
-) -> Vec<(String, String, usize, String)> {
-    let mut texts = Vec::new();
-    for policy in &explanation.policies {
-        let document = match policy.source.as_str() {
-            "resource" => details::policy(caller, region, &explanation.resource).await,
-            "identity" => caller.identity_policy(region, &policy.name).await,
-            _ => continue,
-        };
-        let Ok(document) = document else { continue };
-        let statements = (0..policy.statements.len()).filter_map(|index| {
-            let text = statement(&document, index)?;
-            Some((policy.source.clone(), policy.name.clone(), index, text))
-        });
-        texts.extend(statements);
-    }
-    texts
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_sentence_is_found_in_a_log() {
-        let log = "2026-02-03 ERROR app: An error occurred (AccessDeniedException) when calling \
-                   the Decrypt operation: User: arn:aws:iam::000000000000:user/ann is not \
-                   authorized to perform: kms:Decrypt on resource: \
-                   arn:aws:kms:eu-west-1:000000000000:key/mrk-1 because no identity-based policy \
-                   allows the kms:Decrypt action";
-        let denial = Denial::read(log).unwrap();
-        assert_eq!(denial.who, "arn:aws:iam::000000000000:user/ann");
-        assert_eq!(denial.action, "kms:Decrypt");
-        let key = denial.key.unwrap();
-        assert_eq!(region_of(&key).unwrap().as_str(), "eu-west-1");
-        assert!(Denial::read("connection refused").is_none());
-    }
 
     #[test]
     fn the_preview_covers_every_action_and_everybody() {

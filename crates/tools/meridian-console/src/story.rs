@@ -279,28 +279,16 @@ fn next(now: &Now, lost: &RegionView, left: &[&RegionView]) -> Option<Step> {
     let name = &lost.name;
     let led = now.keys.led_by(name);
     let is_home = now.view.identity_home.as_ref() == Some(name);
-    // A promotion needs a majority of the Regions that vote.
-    let voters = now.view.regions.len();
-    let heard = now
-        .view
-        .regions
-        .iter()
-        .filter(|region| region.serves())
-        .count();
     // Among many Regions, the first may hold none of the keys.
     let survivors: Vec<&Region> = left.iter().map(|region| &region.name).collect();
     let replicas = now.keys.coverage(name, &survivors).enabled;
     let successor = left
         .iter()
         .min_by_key(|region| Reverse(replicas.get(&region.name)))
-        .filter(|_| heard * 2 > voters && (led > 0 || is_home));
+        .filter(|_| now.view.has_majority() && (led > 0 || is_home));
     match successor {
         Some(successor) => Some(Step {
-            label: match led {
-                0 => format!("Promote {}", successor.name),
-                1 => format!("Make {} primary for 1 key", successor.name),
-                led => format!("Make {} primary for {led} keys", successor.name),
-            },
+            label: format!("Make {} primary instead of {name}", successor.name),
             order: format!("region promote {name} --in {}", successor.name),
         }),
         None => back(lost),
@@ -455,6 +443,7 @@ mod tests {
             is_witness: false,
             nodes: processes.iter().zip(1..).map(node).collect(),
             leader: Some(1),
+            revision: None,
             availability: Default::default(),
             alarms: Vec::new(),
             peers: Vec::new(),

@@ -9,33 +9,28 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::{
-    sync::{Notify, watch},
+    sync::watch,
     task::JoinSet,
-    time::{MissedTickBehavior, interval, sleep},
+    time::{MissedTickBehavior, interval, sleep, timeout},
 };
 
 use crate::{
     caller::Caller,
     deployment::{Deployment, Refused, View},
     heart::{self, Heart},
-    keys::{DESCRIBE_BATCH, Keys, Look},
+    keys::{DESCRIBE_BATCH, Keys, Look, MAX_SHOWN_KEYS},
 };
 
 const VIEW_EVERY: Duration = Duration::from_secs(1);
-const KEYS_EVERY: Duration = Duration::from_secs(3);
+const KEYS_EVERY: Duration = Duration::from_secs(2);
 /// Each DescribeKey writes an audit record, so unchanged keys get one batch in this time.
 const EACH_KEY_EVERY: Duration = Duration::from_secs(60);
-/// Rotations and new primaries take their time after the call that asks for them.
-const SETTLING: Duration = Duration::from_secs(12);
 /// A heartbeat key that cannot be made now may be in a moment.
 const KEY_AGAIN: Duration = Duration::from_secs(2);
 /// After so long without anybody the heartbeat ends.
 const GONE: Duration = Duration::from_secs(20);
-/// A page that is opened shows nothing older.
-const FRESH: Duration = Duration::from_millis(1_500);
-
-/// How many recently shown keys are refreshed before all others.
-const MAX_SHOWN_KEYS: usize = 200;
+/// A silent node delays the status. A page then shows the previous one, with its age.
+const VIEW_WAIT: Duration = Duration::from_millis(400);
 
 /// Whether Regions are tried against each other.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -51,6 +46,7 @@ pub enum Heartbeat {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Now {
     pub(crate) view: Arc<View>,
+    pub(crate) viewed_at: Option<Instant>,
     /// Why the view is none, or an old one.
     pub(crate) refused: Option<Refused>,
     pub(crate) keys: Arc<Keys>,
@@ -69,17 +65,11 @@ pub(crate) struct Watch {
     /// Counts what was found out.
     changes: watch::Sender<u64>,
     lookers: watch::Sender<usize>,
-    /// Something was done: look at once.
-    hurry: Notify,
 }
 
 /// When it was last looked.
 #[derive(Default)]
 struct Seen {
-    /// When something was done here, of which more may follow.
-    change: Option<Instant>,
-    view: Option<Instant>,
-    keys: Option<Instant>,
     /// When the refresh that produced the current keys began.
     keys_started: Option<Instant>,
     /// The ids of the keys that pages have shown, newest first.
@@ -112,7 +102,6 @@ impl Watch {
             seen: Mutex::default(),
             changes: watch::Sender::default(),
             lookers: watch::Sender::default(),
-            hurry: Notify::new(),
         })
     }
 
@@ -142,46 +131,18 @@ impl Watch {
 
     /// Something was done, and what is known is old.
     pub(crate) async fn after_a_change(&self) {
-        {
-            let mut seen = self.seen.lock();
-            seen.change = Some(Instant::now());
-            seen.view = None;
-            seen.keys = None;
-        }
-        self.fresh().await;
-        self.hurry.notify_one();
+        self.read_view().await;
+        self.read_keys(Look::Shown).await;
     }
 
-    /// What is there now, for a page that is opened.
-    pub(crate) async fn fresh(&self) -> Now {
-        // While somebody looks, it is kept fresh without this.
-        let is_followed = *self.lookers.borrow() > 0;
-        let old = |seen: Option<Instant>, age: Duration| {
-            seen.is_none_or(|at| !is_followed && at.elapsed() > age)
-        };
-        let (view, keys) = {
-            let seen = self.seen.lock();
-            (old(seen.view, FRESH), old(seen.keys, KEYS_EVERY))
-        };
-        if view {
-            self.read_view().await;
+    /// Reads what has changed, for a page that is opened.
+    pub(crate) async fn refresh(&self, shows_keys: bool) {
+        let is_first = self.lock().viewed_at.is_none();
+        let wait = if is_first { Duration::MAX } else { VIEW_WAIT };
+        _ = timeout(wait, self.read_view()).await;
+        if shows_keys {
+            self.read_keys(Look::Shown).await;
         }
-        if keys {
-            self.read_keys(Look::All).await;
-        }
-        self.now()
-    }
-
-    /// Like [`Self::fresh`], but looks again for a key or replica that may be newer than the list.
-    pub(crate) async fn with_key(&self, id: &str, region: Option<&str>) -> Now {
-        let now = self.fresh().await;
-        let places = now.keys.all.get(id).map(|key| key.places.keys());
-        if places.is_some_and(|mut all| all.any(|it| region.is_none_or(|name| it.as_str() == name)))
-        {
-            return now;
-        }
-        self.read_keys(Look::New).await;
-        self.now()
     }
 
     /// Looks again and again while somebody does, until the future is dropped.
@@ -202,10 +163,7 @@ impl Watch {
         loop {
             self.somebody().await;
             self.read_view().await;
-            tokio::select! {
-                () = sleep(VIEW_EVERY) => {}
-                () = self.hurry.notified() => {}
-            }
+            sleep(VIEW_EVERY).await;
         }
     }
 
@@ -217,11 +175,9 @@ impl Watch {
             let begin = Instant::now();
             // A Region that went or came back changes what its keys can do.
             let is_other = std::mem::replace(&mut lost, self.lost()) != self.lost();
-            let change = self.seen.lock().change;
-            let is_busy = change.is_some_and(|at| at.elapsed() < SETTLING);
             let before = self.lock().keys.clone();
             let batches = before.all.len().div_ceil(DESCRIBE_BATCH).max(1) as u32;
-            if is_other || is_busy || looked.elapsed() > EACH_KEY_EVERY * batches {
+            if is_other || looked.elapsed() > EACH_KEY_EVERY * batches {
                 looked = Instant::now();
                 self.read_keys(Look::All).await;
             } else {
@@ -247,7 +203,6 @@ impl Watch {
 
     async fn read_view(&self) {
         let view = self.deployment.view().await;
-        self.seen.lock().view = Some(Instant::now());
         let mut now = self.lock();
         match view {
             Ok(view) => {
@@ -263,6 +218,7 @@ impl Watch {
                 now.lost = lost;
                 now.view = Arc::new(view);
                 now.refused = None;
+                now.viewed_at = Some(Instant::now());
             }
             Err(refused) => now.refused = Some(refused),
         }
@@ -271,12 +227,16 @@ impl Watch {
     }
 
     async fn read_keys(&self, look: Look) {
-        let (regions, before) = {
+        let (view, before) = {
             let now = self.lock();
-            (data_regions(&now.view), now.keys.clone())
+            (now.view.clone(), now.keys.clone())
         };
+        let regions = Vec::from_iter(view.data_regions());
         let started = Some(Instant::now());
         let shown = self.seen.lock().shown.clone();
+        if before.is_current(&regions, look, &shown) {
+            return;
+        }
         let keys = Keys::read(&self.caller, &regions, &before, look, &shown).await;
         let mut seen = self.seen.lock();
         // A slow refresh must not undo a later one, which may have found a new key.
@@ -284,7 +244,6 @@ impl Watch {
             return;
         }
         seen.keys_started = started;
-        seen.keys = Some(Instant::now());
         let mut now = self.lock();
         // Pages that show keys are made anew for others only.
         if *now.keys != keys {

@@ -1,106 +1,66 @@
-//! From a denied call to the statement that denied it.
+//! From a denied request to the statement that denied it.
 
 use kms_types::{Region, Timestamp};
 use maud::{Markup, html};
 
 use crate::{
-    caller::Refusal,
-    deployment::{Explanation, PolicyTrace, Question, Refused, StatementTrace},
-    events::Search,
-    form::address,
+    access::{Explanation, Inquiry, PolicyTrace},
+    events::{ENOUGH, Event},
+    form::{Form, address},
     pages::{
-        key::{calls, search_warnings},
+        key::search_results,
         layout::{Life, Page, Tab, short_name},
     },
-    questions::is_about_key,
 };
 
-/// What is asked, and the answer.
-pub(crate) struct Answer {
-    pub(crate) region: Region,
-    pub(crate) question: Question,
-    pub(crate) explanation: Result<Explanation, Refused>,
-    /// Statements that can be shown: source, name and index, and the text.
-    pub(crate) texts: Vec<(String, String, usize, String)>,
-}
-
-/// What the page shows.
-pub(crate) struct Shown<'a> {
-    pub(crate) said: &'a str,
-    /// The text that was pasted has no refusal in it, or no key.
-    pub(crate) trouble: Option<&'a str>,
-    /// Which key it may have been, by name, where the refusal does not say.
-    pub(crate) which: Vec<(String, String)>,
-    pub(crate) question: Question,
-    pub(crate) regions: Vec<Region>,
-    pub(crate) region: Option<Region>,
-    pub(crate) answer: Option<&'a Answer>,
-    pub(crate) denied: Result<Search, Refusal>,
-    pub(crate) time: Timestamp,
-}
-
-/// The page.
-pub(crate) fn page(shown: &Shown<'_>) -> Page {
+pub(crate) fn page(inquiry: &Inquiry, asked: &Form, regions: &[Region], time: Timestamp) -> Page {
+    let Inquiry {
+        denial,
+        matches,
+        event,
+        replay,
+        recent,
+    } = inquiry;
     let main = html! {
-        @match shown.answer {
-            Some(answer) => (verdict(answer)),
-            None => header.story {
-                div {
-                    h1 { "Why was it denied?" }
-                    p {
-                        "Paste the error message to find the policy statement that caused it."
+        @match replay {
+            Some((command, Ok(explanation))) => (verdict(inquiry, explanation, command)),
+            Some((_, Err(why))) => {
+                header.story { div { h1 { "The request could not be evaluated." } p { (why) } } }
+                @if let Some(id) = event {
+                    form #which.line method="get" action="/access" {
+                        input type="hidden" name="event" value=(id);
+                        label { "Its key " input name="key" placeholder="alias/payments"; }
+                        button { "Evaluate with this key" }
                     }
                 }
-            },
-        }
-        @if let Some(trouble) = shown.trouble {
-            p.trouble { (trouble) }
-        }
-        @if !shown.which.is_empty() {
-            div #which.chips {
-                @for (name, arn) in &shown.which {
-                    a   .button
-                        href=({
-                            address(
-                                "/access",
-                                &[
-                                    ("who", &shown.question.principal),
-                                    ("what", &shown.question.action),
-                                    ("key", arn),
-                                ],
-                            )
-                        })
-                    { (name) }
-                }
             }
+            None if matches.len() > 1 => {
+                header.story { h1 { (matches.len()) " different requests got this message. Which one?" } }
+                div #which.card { table.list { tbody { @for event in matches.iter().take(ENOUGH) { (choice(event)) } } } }
+            }
+            None => header.story { div {
+                h1 { "Why was it denied?" }
+                p { "Paste the error message to find the policy statement that caused it." }
+            } },
+        }
+        @if asked.get("said").is_some() && denial.is_none() {
+            p.trouble { "That text contains no denial. Expected: `User: … is not authorized to perform: …`." }
         }
         section #ask.columns {
             form.card.form method="get" action="/access" {
                 label {
                     span { "Error message" }
-                    textarea
-                        name="said"
-                        rows="5"
-                        placeholder="User: arn:aws:iam::000000000000:user/ann is not authorized to perform: kms:Decrypt on resource: …"
-                    { (shown.said) }
+                    textarea name="said" rows="5" placeholder="User: … is not authorized to perform: …" {
+                        (asked.get("said").unwrap_or_default())
+                    }
                 }
                 button.go { "Find the statement" }
             }
-            (question(shown))
+            (question(inquiry, asked, regions))
         }
         section #denied {
-            h2 { "Recent denials" }
-            (search_warnings(shown.denied.as_ref().ok()))
-            div.card {
-                @match &shown.denied {
-                    Ok(found) if !found.events.is_empty() => (calls(&found.events, shown.time, true)),
-                    Ok(found) if found.is_cut_off => p.hint {
-                        "No denials were found, but not all records were searched."
-                    },
-                    Ok(_) => p.hint { "No denials in the retained audit records." },
-                    Err(refusal) => p.hint { "The records could not be searched: " (refusal.to_string()) },
-                }
-            }
+            h2 { "Recent denials" @if let Some(denial) = denial { small { "of " (short_name(&denial.who)) } } }
+            (search_results(recent.as_ref().map_err(ToString::to_string), time, true))
         }
     };
     Page {
@@ -111,46 +71,53 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
     }
 }
 
-/// The same by fields, for who has no log.
-fn question(shown: &Shown<'_>) -> Markup {
-    let asked = &shown.question;
-    let context: Vec<String> = asked
-        .context
-        .iter()
-        .map(|(name, value)| format!("{name}={value}"))
-        .collect();
+fn choice(event: &Event) -> Markup {
+    html! { tr {
+        td { (Timestamp::from_millis(event.at_ms).to_rfc3339()) br; small { "in " (event.region) " from " (event.from) } }
+        td { code { (event.parameters) } }
+        td.do { a.button href=(address("/access", &[("event", &event.id)])) { "Explain" } }
+    } }
+}
+
+/// The form for a request that has no record.
+fn question(inquiry: &Inquiry, asked: &Form, regions: &[Region]) -> Markup {
+    let denial = inquiry.denial.as_ref();
+    let fields = [
+        (
+            "Principal",
+            "who",
+            denial.map(|it| &*it.who),
+            "role/app, or an ARN",
+        ),
+        (
+            "Action",
+            "what",
+            denial.map(|it| &*it.action),
+            "kms:Decrypt",
+        ),
+        (
+            "Resource",
+            "key",
+            denial.and_then(|it| it.resource.as_deref()),
+            "alias/payments, or an ARN",
+        ),
+    ];
     html! {
         form.card.form method="get" action="/access" {
-            label {
-                span { "Principal" }
-                input
-                    name="who"
-                    value=(asked.principal)
-                    placeholder="arn:aws:iam::000000000000:user/ann";
-            }
-            label {
-                span { "Action" }
-                input name="what" value=(asked.action) placeholder="kms:Decrypt";
-            }
-            label {
-                span { "Key" }
-                input
-                    name="key"
-                    value=(asked.key.as_deref().unwrap_or_default())
-                    placeholder="alias/payments";
+            @for (label, name, pasted, example) in fields {
+                label { span { (label) } input name=(name) value=[pasted.or(asked.get(name))] placeholder=(example); }
             }
             label {
                 span { "Region" }
                 select name="in" {
-                    @for region in &shown.regions {
-                        option selected[shown.region.as_ref() == Some(region)] { (region) }
-                    }
+                    option value="" { "That of the ARN, or the first" }
+                    @for region in regions { option selected[asked.get("in") == Some(region.as_str())] { (region) } }
                 }
             }
             label {
-                span { "Condition keys" }
+                span { "Conditions" }
                 textarea name="context" rows="2" placeholder="kms:EncryptionContext:Tenant=blue" {
-                    (context.join("\n"))
+                    (asked.all("context").next().unwrap_or_default())
                 }
             }
             button { "Evaluate" }
@@ -158,142 +125,102 @@ fn question(shown: &Shown<'_>) -> Markup {
     }
 }
 
-fn verdict(answer: &Answer) -> Markup {
-    let Answer {
+fn verdict(inquiry: &Inquiry, explanation: &Explanation, command: &str) -> Markup {
+    let Explanation {
+        caller,
+        action,
+        resource,
         region,
-        question,
-        explanation,
+        allowed,
+        reason,
         ..
-    } = answer;
-    let explanation = match explanation {
-        Ok(explanation) => explanation,
-        Err(refused) => {
-            return html! {
-                header.story {
-                    div {
-                        h1 { "The request could not be evaluated." }
-                        p { (refused.0) }
-                    }
-                }
-            };
-        }
+    } = explanation;
+    let was_denied = inquiry.event.is_some() || inquiry.denial.is_some();
+    let is_partial = inquiry
+        .recent
+        .as_ref()
+        .map_or(true, |search| search.is_cut_off);
+    let key = resource.split_once(":key/").map(|(_, id)| id);
+    let fix = [
+        ("key", &**resource),
+        ("in", region.as_str()),
+        ("who", caller),
+        ("what", action),
+    ];
+    let sentence = html! {
+        (short_name(caller)) @if *allowed { " may " } @else { " may not " }
+        (action.trim_start_matches("kms:")) " in " (region) "."
     };
-    let who = short_name(&explanation.caller);
-    let verb = if explanation.is_allowed {
-        "may"
-    } else {
-        "may not"
-    };
-    let key = explanation.resource.as_str();
-    let policy = address(
-        "/policy",
-        &[
-            ("key", key),
-            ("in", region.as_str()),
-            ("who", &explanation.caller),
-            ("what", &question.action),
-        ],
-    );
     html! {
         header #verdict.story {
             div {
-                h1 { (who) " " (verb) " " (question.action.trim_start_matches("kms:")) " in " (region) "." }
-                p { "Because " (explanation.reason) "." }
-                @if key != "*" {
-                    p {
-                        a href={ "/keys/" (key.rsplit('/').next().unwrap_or(key)) "?in=" (region) } {
-                            code { (key) }
-                        }
-                    }
+                @if *allowed && was_denied {
+                    h1 { "The cause of this denial is unknown." }
+                    p { "In the replay, " (sentence) " A policy has changed since, or an assumption is wrong." }
+                } @else {
+                    h1 { (sentence) }
+                    p { "Because " (reason) "." }
                 }
+                p { @match key {
+                    Some(id) => a href={ "/keys/" (id) "?in=" (region) } { code { (resource) } },
+                    None => { "On " code { (resource) } },
+                } }
             }
-            @if !explanation.is_allowed && key != "*" && is_about_key(&question.action) && !is_denied(explanation) {
-                a.button.go href=(policy) { "Allow it…" }
+            @if explanation.key_policy_can_allow { a.button.go href=(address("/policy", &fix)) { "Allow it…" } }
+        }
+        section #assumed {
+            h2 { "Assumptions" }
+            ul {
+                @if was_denied { li { "the policies were the same as now" } }
+                @if inquiry.event.is_none() && was_denied {
+                    li { "the message has all that matters, because no audit record of it was found" }
+                } @else if inquiry.denial.is_some() && is_partial {
+                    li { "it is the one matching request among the records that could be searched" }
+                }
+                @if !was_denied { li { "the request has only the conditions that you gave" } }
+                @for assumption in &explanation.assumptions { li { (assumption) } }
             }
+            p.hint { code.command { (command) } }
         }
         section #statements {
             h2 { "Evaluated policies" }
-            @for policy in &explanation.policies {
-                (one_policy(answer, policy, explanation.is_allowed))
-            }
-            @if explanation.policies.is_empty() {
-                p.hint { "No policy applies." }
-            }
+            @for policy in &explanation.policies { (one_policy(policy, *allowed, key.is_some())) }
+            @if explanation.policies.is_empty() { p.hint { "No policy applies." } }
         }
     }
 }
 
-/// Then another statement would not help.
-fn is_denied(explanation: &Explanation) -> bool {
-    let statements = explanation
-        .policies
-        .iter()
-        .flat_map(|policy| &policy.statements);
-    statements
-        .clone()
-        .any(|statement| statement.effect == "Deny" && statement.missed.is_none())
-}
-
-fn one_policy(answer: &Answer, policy: &PolicyTrace, is_allowed: bool) -> Markup {
+fn one_policy(policy: &PolicyTrace, is_allowed: bool, is_of_key: bool) -> Markup {
     let kind = match policy.source.as_str() {
-        "resource" => "Key policy",
+        "resource" if is_of_key => "Key policy",
+        "resource" => "Resource policy",
         "identity" => "Identity policy",
         "boundary" => "Permissions boundary",
         _ => "Session policy",
     };
     html! {
         div.card.policy {
-            h3 {
-                (kind)
-                " "
-                code { (policy.name) }
-            }
+            h3 { (kind) " " code { (policy.name) } }
             ol {
-                @for (index, statement) in policy.statements.iter().enumerate() {
-                    (one_statement(answer, policy, index, statement, is_allowed))
+                @for (statement, number) in policy.statements.iter().zip(1..) {
+                    @let decides = match (is_allowed, statement.effect == "Allow") {
+                        (false, true) => statement.misses_condition,
+                        _ => statement.missed.is_none(),
+                    };
+                    li.decides[decides].denies[decides && !is_allowed] {
+                        b { (statement.effect) } " "
+                        @if let Some(sid) = &statement.sid { code { (sid) } " " }
+                        @match &statement.missed {
+                            Some(missed) => { "does not apply: " (missed) }
+                            None => "applies",
+                        }
+                        @if let Some(text) = &statement.text {
+                            details open[decides] { summary { "Statement " (number) } pre { (text) } }
+                        }
+                    }
                 }
             }
-            @if policy.statements.is_empty() {
-                p.hint { "It has no statement." }
-            }
-        }
-    }
-}
-
-fn one_statement(
-    answer: &Answer,
-    policy: &PolicyTrace,
-    index: usize,
-    statement: &StatementTrace,
-    is_allowed: bool,
-) -> Markup {
-    let applies = statement.missed.is_none();
-    // The one that people look for.
-    let decides = applies && (statement.effect == "Deny" || is_allowed);
-    let is_it = |(source, name, at, _): &&(String, String, usize, String)| {
-        *source == policy.source && *name == policy.name && *at == index
-    };
-    let text = answer.texts.iter().find(is_it).map(|(.., text)| text);
-    html! {
-        li.decides[decides].denies[decides && statement.effect == "Deny"] {
-            b { (statement.effect) }
-            " "
-            @if let Some(sid) = &statement.sid {
-                code { (sid) }
-                " "
-            }
-            span {
-                @match &statement.missed {
-                    Some(missed) => { "does not apply: " (missed) }
-                    None => "applies",
-                }
-            }
-            @if let Some(text) = text {
-                details open[decides] {
-                    summary { "Statement " (index + 1) }
-                    pre { (text) }
-                }
-            }
+            @if policy.statements.is_empty() { p.hint { "It has no statement." } }
         }
     }
 }

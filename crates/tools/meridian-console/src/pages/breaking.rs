@@ -1,19 +1,20 @@
 //! What can be done to a Region, a node, a link or the whole: every fault that `meridian local`
-//! knows, each with the command that does the same.
+//! knows.
 
 use maud::{Markup, html};
 
 use crate::{
     deployment::{Process, View},
-    pages::layout::{Life, Page, Tab},
+    pages::layout::{Life, Page, Tab, button},
+    watch::Now,
 };
 
 /// The page about one target, the link between two, or all.
-pub(crate) fn page(view: &View, a: Option<&str>, b: Option<&str>) -> Page {
+pub(crate) fn page(now: &Now, a: Option<&str>, b: Option<&str>) -> Page {
     let (title, main) = match (a, b) {
         (Some(a), Some(b)) => (format!("{a} and {b}"), link(a, b)),
-        (Some(a), None) => (a.to_owned(), target(view, a)),
-        (None, _) => ("Inject a fault".to_owned(), whole(view)),
+        (Some(a), None) => (a.to_owned(), target(now, a)),
+        (None, _) => ("Inject a fault".to_owned(), whole(&now.view)),
     };
     Page {
         main: html! {
@@ -26,36 +27,18 @@ pub(crate) fn page(view: &View, a: Option<&str>, b: Option<&str>) -> Page {
     }
 }
 
-/// One button, what it does, and how one would type it.
+/// One button, and what it does.
 fn act(label: &str, order: &str, says: &str) -> Markup {
-    html! {
-        li {
-            form method="post" action="/" {
-                button name="word" value=(order) { (label) }
-                span {
-                    (says)
-                    code { "meridian " (order) }
-                }
-            }
-        }
-    }
+    act_with(label, order, html! { (says) }, None)
 }
 
-/// The same with something to choose; its fields are the next words.
-fn act_with(label: &str, order: &str, fields: &Markup, says: &str) -> Markup {
-    html! {
-        li {
-            form method="post" action="/" {
-                input type="hidden" name="word" value=(order);
-                button { (label) }
-                span {
-                    (fields)
-                    (says)
-                    code { "meridian " (order) " …" }
-                }
-            }
-        }
-    }
+/// The same with fields, and perhaps a reason why it cannot work now.
+fn act_with(label: &str, order: &str, fields: Markup, obstacle: Option<&str>) -> Markup {
+    html! { li { form method="post" action="/" {
+        input type="hidden" name="order" value=(order);
+        div { (button(label, "", obstacle)) }
+        span { (fields) }
+    } } }
 }
 
 /// A short field. `says` names it for who does not see it.
@@ -66,8 +49,8 @@ fn field(name: &str, value: &str, says: &str) -> Markup {
     }
 }
 
-fn checkbox(name: &str, label: &str) -> Markup {
-    html! { label.box { input type="checkbox" name=(name); (label) } " " }
+fn checkbox(flag: &str, label: &str) -> Markup {
+    html! { label.box { input type="checkbox" name="order" value=(flag); (label) } " " }
 }
 
 fn one_way() -> Markup {
@@ -89,7 +72,7 @@ fn selection(view: &View) -> Markup {
     }
 }
 
-fn fail_calls(view: &View, label: &str, outcome: &Markup) -> Markup {
+fn fail_calls(view: &View, label: &str, flag: &str, outcome: Markup) -> Markup {
     let fields = html! {
         (outcome) "in " (selection(view))
         details {
@@ -103,10 +86,11 @@ fn fail_calls(view: &View, label: &str, outcome: &Markup) -> Markup {
             (checkbox("--after", "after the request has taken effect"))
         }
     };
-    act_with(label, "local fail-calls", &fields, "")
+    act_with(label, &format!("local fail-calls{flag}"), fields, None)
 }
 
-fn target(view: &View, a: &str) -> Markup {
+fn target(now: &Now, a: &str) -> Markup {
+    let view = &now.view;
     let (name, number) = a
         .split_once('/')
         .map_or((a, None), |(name, node)| (name, Some(node)));
@@ -124,267 +108,131 @@ fn target(view: &View, a: &str) -> Markup {
         .map(|region| region.name.as_str())
         .filter(|other| *other != name)
         .collect();
+    let on = |verb: &str| format!("local {verb} {a}");
+    let stopped = (!is(&Process::Running)).then_some("No process runs.");
+    let is_primary = region.is_some_and(|region| now.keys.led_by(&region.name) > 0);
+    let is_cut_off = view.links.iter().any(|link| link.is_cut);
+    let cannot_promote = match region.is_some_and(|region| region.serves()) {
+        true if !is_cut_off => Some("This Region is not lost."),
+        _ => (!view.has_majority()).then_some("No majority of Regions serves."),
+    };
     html! {
-        h2 {
-            @if number.is_some() { "Process" } @else { "Processes" }
-        }
+        h2 { @if number.is_some() { "Process" } @else { "Processes" } }
         ul.acts {
-            @if is(&Process::Killed) || has_died {
-                ({
-                    act(
-                        "Start",
-                        &format!("local start {a}"),
-                        "Restarts from the data on disk.",
-                    )
-                })
-            }
-            @if is(&Process::Frozen) {
-                ({
-                    act(
-                        "Resume",
-                        &format!("local resume {a}"),
-                        "Continues the frozen process.",
-                    )
-                })
-            }
+            @if is(&Process::Killed) || has_died { (act("Start", &on("start"), "Restarts from the data on disk.")) }
+            @if is(&Process::Frozen) { (act("Resume", &on("resume"), "Continues the frozen process.")) }
             @if is(&Process::Running) {
-                ({
-                    act(
-                        "Kill",
-                        &format!("local kill {a}"),
-                        "Ends immediately, as in a crash.",
-                    )
-                })
-                ({
-                    act(
-                        "Stop",
-                        &format!("local stop {a}"),
-                        "Shuts down gracefully, transferring leadership first.",
-                    )
-                })
-                ({
-                    act(
-                        "Freeze",
-                        &format!("local pause {a}"),
-                        "Keeps its connections open, but stops responding.",
-                    )
-                })
+                (act("Kill", &on("kill"), "Ends immediately, as in a crash."))
+                (act("Stop", &on("stop"), "Shuts down gracefully, transferring leadership first."))
+                (act("Freeze", &on("pause"), "Keeps its connections open, but stops responding."))
             }
         }
         h2 { "Network" }
         ul.acts {
-            ({
-                act(
-                    "Isolate",
-                    &format!("local isolate {a}"),
-                    "Blocks traffic with all other nodes. Clients still reach it.",
-                )
-            })
+            (act("Isolate", &on("isolate"), "Blocks traffic with all other nodes. Clients still reach it."))
             @for other in &others {
-                ({
-                    act(
-                        &format!("Partition from {other}"),
-                        &format!("local partition {a} {other}"),
-                        "Blocks traffic in both directions.",
-                    )
-                })
+                @let order = format!("local partition {a} {other}");
+                (act(&format!("Partition from {other}"), &order, "Blocks traffic in both directions."))
             }
         }
         h2 { "Disk and clock" }
         ul.acts {
             @if nodes.iter().any(|node| node.disk_full) {
-                ({
-                    act(
-                        "Free disk space",
-                        &format!("local disk-free {a}"),
-                        "Restarts the node if it has exited.",
-                    )
-                })
+                (act("Free disk space", &on("disk-free"), "Restarts the node if it has exited."))
             } @else {
-                ({
-                    act(
-                        "Fill the disk",
-                        &format!("local disk-full {a}"),
-                        "No file can grow. A node that cannot write exits.",
-                    )
-                })
+                (act("Fill the disk", &on("disk-full"), "No file can grow. A node that cannot write exits."))
             }
-            ({
-                act_with(
-                    "Slow the disk",
-                    &format!("local disk-slow {a}"),
-                    &field("word", "150ms", "by how much"),
-                    "is added to each write.",
-                )
-            })
-            (act("Hang the disk", &format!("local disk-hang {a}"), "No write returns."))
-            ({
-                act_with(
-                    "Skew the clock",
-                    &format!("local skew {a}"),
-                    &field("word", "+90s", "by how much"),
-                    "0 removes the skew.",
-                )
-            })
+            @let delay = html! { (field("word", "150ms", "by how much")) "is added to each write." };
+            (act_with("Slow the disk", &on("disk-slow"), delay, stopped))
+            (act_with("Hang the disk", &on("disk-hang"), html! { "No write returns." }, stopped))
+            @let skew = html! { (field("word", "+90s", "by how much")) "0 removes the skew." };
+            (act_with("Skew the clock", &on("skew"), skew, None))
         }
         @if number.is_none() && view.regions.len() > 1 {
             h2 { "Region" }
             ul.acts {
-                ({
-                    act(
-                        "Promote another Region",
-                        &format!("region promote {name}"),
-                        "Another Region becomes primary of its keys. It comes back as a replica.",
-                    )
-                })
-                ({
-                    act_with(
-                        "Remove permanently",
-                        &format!("local remove-region {name}"),
-                        &field(
-                            "--confirm",
-                            "",
-                            "the name of the Region, if keys are lost with it",
-                        ),
-                        "Its data is deleted. If keys are lost with it, type its name first.",
-                    )
-                })
+                @let says = html! { "Another Region becomes primary of its keys. It comes back as a replica." };
+                (act_with("Promote another Region", &format!("region promote {name}"), says, cannot_promote))
+                @let confirm = html! {
+                    (field("--confirm", "", "the name of the Region"))
+                    "Its data is deleted. If keys are lost with it, type its name first."
+                };
+                (act_with("Remove permanently", &on("remove-region"), confirm, is_primary.then_some("It is the primary of keys.")))
             }
         }
     }
 }
 
 fn link(a: &str, b: &str) -> Markup {
-    let both = format!("{a} {b}");
+    let seed = field("--seed", "", "seed");
+    let faults = [
+        ("Partition", "partition", html! { "Blocks all traffic. " }),
+        (
+            "Add latency",
+            "delay",
+            html! { (field("word", "80ms", "delay")) "± " (field("--jitter", "", "jitter")) (seed) },
+        ),
+        (
+            "Add packet loss",
+            "loss",
+            html! { (field("word", "5%", "percentage")) "is lost and retransmitted. " (seed) },
+        ),
+        (
+            "Limit bandwidth",
+            "rate",
+            html! { (field("word", "1mbit", "bandwidth")) "per second. " },
+        ),
+        (
+            "Delay replication",
+            "slow-replication",
+            html! {
+                (field("word", "20s", "for how long"))
+                "before key material is installed, which prolongs Creating and Updating. "
+            },
+        ),
+    ];
     html! {
         ul.acts {
-            ({
-                act_with(
-                    "Partition",
-                    &format!("local partition {both}"),
-                    &one_way(),
-                    "Blocks all traffic.",
-                )
-            })
-            ({
-                act_with(
-                    "Add latency",
-                    &format!("local delay {both}"),
-                    &html! {
-                        (field("word", "80ms", "delay")) "± "(field("--jitter",
-                        "", "jitter")) (field("--seed", "", "seed")) (one_way())
-                    },
-                    "Delays all traffic.",
-                )
-            })
-            ({
-                act_with(
-                    "Add packet loss",
-                    &format!("local loss {both}"),
-                    &html! {
-                        (field("word", "5%", "percentage")) (field("--seed", "", "seed"))
-                        (one_way())
-                    },
-                    "of the traffic is lost and retransmitted.",
-                )
-            })
-            ({
-                act_with(
-                    "Limit bandwidth",
-                    &format!("local rate {both}"),
-                    &html! {
-                        (field("word", "1mbit", "bandwidth"))
-                        (one_way())
-                    },
-                    "per second.",
-                )
-            })
-            ({
-                act_with(
-                    "Delay replication",
-                    &format!("local slow-replication {both}"),
-                    &html! { (field("word", "20s", "for how long")) (one_way()) },
-                    "before key material is installed, which prolongs Creating and Updating.",
-                )
-            })
-            ({
-                act(
-                    "Heal",
-                    &format!("local heal {both}"),
-                    "Removes all faults from this link.",
-                )
-            })
+            @for (label, verb, fields) in faults {
+                (act_with(label, &format!("local {verb} {a} {b}"), html! { (fields) (one_way()) }, None))
+            }
+            (act("Heal", &format!("local heal {a} {b}"), "Removes all faults from this link."))
         }
     }
 }
 
 fn whole(view: &View) -> Markup {
-    let flag = |name| html! { input type="hidden" name=(name) value="on"; };
     let hidden = html! {
         (field("--delay", "5s", "how long each")) "or " (field("--requests", "", "requests"))
         (checkbox("--alternate", "alternately")) "in " (selection(view))
     };
+    let time = html! {
+        "by " (field("word", "30d", "by how much")) (field("--confirm", "", "the name of the cluster"))
+        "Rotations and deletions that fall due happen now. If keys are deleted meanwhile, the \
+         response says what to type in the second field. Time never goes back."
+    };
+    let region = html! {
+        (field("word", "sa-east-1", "its name")) "of " (field("--nodes", "1", "how many nodes"))
+        "nodes. The new Region starts without keys."
+    };
+    let is_down = view.regions.iter().any(|region| !region.serves());
+    let is_down = is_down.then_some("Every Region must serve.");
     html! {
-        p {
-            "These faults affect the whole cluster. For one Region, node or link, select it on the map."
-        }
+        p { "These faults affect the whole cluster. For one Region, node or link, select it on the map." }
         h2 { "Client requests" }
         ul.acts {
-            (fail_calls(view, "Fail requests", &field("--error", "ThrottlingException", "the error")))
-            (fail_calls(view, "Delay responses", &field("--delay", "3s", "by how much")))
-            (fail_calls(view, "Disconnect", &flag("--disconnect")))
-            (fail_calls(view, "Do not respond", &flag("--silence")))
-            (act_with("Hide changes", "local eventual-consistency", &hidden, ""))
+            (fail_calls(view, "Fail requests", "", field("--error", "ThrottlingException", "the error")))
+            (fail_calls(view, "Delay responses", "", field("--delay", "3s", "by how much")))
+            (fail_calls(view, "Disconnect", " --disconnect", html! {}))
+            (fail_calls(view, "Do not respond", " --silence", html! {}))
+            (act_with("Hide changes", "local eventual-consistency", hidden, None))
         }
-        h2 { "Latency" }
+        h2 { "Cluster" }
         ul.acts {
-            ({
-                act(
-                    "Add inter-Region latency",
-                    "local latency --preset aws",
-                    "Uses round-trip times like those between AWS Regions.",
-                )
-            })
-        }
-        h2 { "Time" }
-        ul.acts {
-            ({
-                act_with(
-                    "Move time forward",
-                    "local clock advance",
-                    &html! {
-                        "by "(field("word", "30d", "by how much")) (field("--confirm",
-                        "", "the name of the cluster, if keys are deleted meanwhile"))
-                    },
-                    "Rotations and deletions that fall due happen now. If keys are deleted \
-                     meanwhile, the response says what to type in the second field. Time never \
-                     goes back.",
-                )
-            })
-        }
-        h2 { "Regions" }
-        ul.acts {
-            ({
-                act_with(
-                    "Add a Region",
-                    "local add-region",
-                    &html! {
-                        (field("word", "sa-east-1", "its name")) "of "(field("--nodes",
-                        "1", "how many nodes")) "nodes"
-                    },
-                    ". The new Region starts without keys.",
-                )
-            })
-        }
-        h2 { "Recovery" }
-        ul.acts {
-            ({
-                act(
-                    "Heal all faults",
-                    "local heal",
-                    "Network, calls, disks and clocks. Killed and frozen nodes stay as they are.",
-                )
-            })
+            (act("Add inter-Region latency", "local latency --preset aws", "Uses round-trip times like those of AWS."))
+            (act_with("Move time forward", "local clock advance", time, is_down))
+            (act_with("Add a Region", "local add-region", region, None))
+            (act("Heal all faults", "local heal --all", "Also starts and resumes every node."))
         }
     }
 }
@@ -398,29 +246,26 @@ mod tests {
     #[test]
     fn what_is_offered_is_taken() {
         let pages = [
-            page(&View::default(), Some("us-east-1"), None),
-            page(&View::default(), Some("us-east-1"), Some("eu-west-1")),
-            page(&View::default(), None, None),
+            page(&Now::default(), Some("us-east-1"), None),
+            page(&Now::default(), Some("us-east-1"), Some("eu-west-1")),
+            page(&Now::default(), None, None),
         ];
-        let mut orders = 0;
-        for page in pages {
-            let html = page.main.into_string();
-            for value in html.split("name=\"word\" value=\"").skip(1) {
-                let value = value.split('"').next().unwrap();
-                if value.starts_with("local ") || value.starts_with("region ") {
-                    let form = format!("word={}", value.replace(' ', "+"));
-                    let order = Order::of_form(&Form::parse(form.as_bytes())).unwrap();
-                    assert!(order.is_ok(), "{value}");
-                    orders += 1;
-                }
-            }
-            for name in html.split("name=\"--").skip(1) {
-                let name = name.split('"').next().unwrap();
-                let form = format!("word=local+heal&--{name}=1");
-                let order = Order::of_form(&Form::parse(form.as_bytes())).unwrap();
-                assert!(order.is_ok(), "{name}");
-            }
+        let html = String::from_iter(pages.map(|page| page.main.into_string()));
+        let after = |mark| {
+            html.split(mark)
+                .skip(1)
+                .filter_map(|rest| rest.split('"').next())
+        };
+        let orders = after("name=\"order\" value=\"").map(|order| match order.starts_with('-') {
+            true => format!("order=local heal {order}"),
+            false => format!("order={order}"),
+        });
+        let flags = after("name=\"--").map(|name| format!("order=local heal&--{name}=1"));
+        let forms = Vec::from_iter(orders.chain(flags));
+        assert!(forms.len() > 40, "{forms:?}");
+        for form in forms {
+            let order = Order::of_form(&Form::parse(form.as_bytes()));
+            assert!(order.unwrap().is_ok(), "{form}");
         }
-        assert!(orders > 15, "{orders}");
     }
 }

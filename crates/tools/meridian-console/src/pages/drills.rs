@@ -4,23 +4,13 @@ use maud::{Markup, html};
 
 use crate::{
     deployment::Refused,
-    drills::{Check, Drill, End, Report, Run},
+    drills::{Drill, Report, Run},
     pages::{
-        layout::{Life, Page, Tab},
+        layout::{Life, Page, Tab, button, verdict},
         map,
     },
     watch::Now,
 };
-
-/// The figures that people compare, by their names in a report.
-const FIGURES: [(&str, &str); 6] = [
-    ("detection_ms", "detection"),
-    ("crypto_rto_ms", "crypto RTO"),
-    ("promotion_ms", "promotion"),
-    ("control_rto_ms", "control RTO"),
-    ("catch_up_ms", "catch-up"),
-    ("p99_ms", "p99"),
-];
 
 /// All drills, and the one that runs.
 pub(crate) fn page(
@@ -36,12 +26,13 @@ pub(crate) fn page(
                 div {
                     h1 { "Disaster recovery drills" }
                     p {
-                        "A drill injects faults under load, heals them, and verifies that no data was lost."
+                        "A drill starts a cluster of its own, injects faults under load, and verifies that \
+                         no data was lost. Your cluster stays as it is."
                     }
                 }
             },
         }
-        @if let Some(run) = run.filter(|run| run.end.is_some()) { (ended(run)) }
+        @if let Some(run) = run.filter(|run| run.end.is_some()) { (ended(run, last)) }
         // What runs has the page for itself.
         @match known {
             Ok(_) if run.is_some_and(|run| run.end.is_none()) => {}
@@ -66,6 +57,15 @@ pub(crate) fn page(
 }
 
 fn running(now: &Now, run: &Run) -> Markup {
+    let view = if run.has_own_cluster {
+        run.view.clone()
+    } else {
+        Some(now.view.clone())
+    };
+    let cluster = view.map(|view| Now {
+        view,
+        ..Now::default()
+    });
     let fault = run.lines.iter().rev().find(|line| line.contains("step "));
     html! {
         header #running.story {
@@ -76,13 +76,13 @@ fn running(now: &Now, run: &Run) -> Markup {
                     span.clock { (run.begin.elapsed().as_secs()) " s" }
                 }
                 p { (fault.map_or("Starting.", |line| after_time(line))) }
+                @if run.has_own_cluster { p { "This is the drill's own cluster. " a href="/?own=1" { "Show yours" } } }
             }
             form method="post" action="/drills" {
-                button name="drill" value="stop" { "Stop and heal" }
+                button name="drill" value="stop" { "Stop" }
             }
         }
-        (map::regions(now))
-        (map::heart(now))
+        @if let Some(now) = &cluster { (map::regions(now)) (map::links(&now.view)) }
         (lines(run))
     }
 }
@@ -109,25 +109,16 @@ fn lines(run: &Run) -> Markup {
     }
 }
 
-fn ended(run: &Run) -> Markup {
+fn ended(run: &Run, last: &[(String, String, Report)]) -> Markup {
     let Some((took, end)) = run.end else {
         return html! {};
     };
     html! {
         section #ended {
-            div.card.outcome.held[end == End::Held] {
-                h2 {
-                    (run.name)
-                    ": "
-                    @if end == End::Held { "all checks passed" } @else { "did not pass" }
-                    ", after "
-                    (took.as_secs())
-                    " s"
-                }
-                p {
-                    a href={ "/drills/" (run.name) } { "Report and run history" }
-                }
-                details open[end == End::Failed] {
+            div.card.outcome {
+                h2 { (run.name) " " (verdict(end, end)) " after " (took.as_secs()) " s" }
+                p { (last_run(&run.name, last)) }
+                details open[end != "passed"] {
                     summary { "Log" }
                     pre.log {
                         @for line in &run.lines { (line) "\n" }
@@ -139,172 +130,53 @@ fn ended(run: &Run) -> Markup {
 }
 
 fn offer(drill: &Drill, last: &[(String, String, Report)]) -> Markup {
-    let last = last.iter().find(|(name, ..)| *name == drill.name);
     html! {
         tr {
-            td {
-                b { (drill.name) }
-                br;
-                small { (drill.description) }
-            }
-            td {
-                @if let Some((name, _, report)) = last {
-                    a href={ "/drills/" (name) } {
-                        (outcome(report))
-                    }
-                    br;
-                    small { (minute(&report.started)) }
-                }
-            }
+            td { b { (drill.name) } br; small { (drill.description) } }
+            td { (last_run(&drill.name, last)) }
             td.do {
                 form method="post" action="/drills" {
                     input type="hidden" name="drill" value=(drill.name);
-                    button name="pace" value="quick" { "Run" }
-                    button
-                        name="pace"
-                        value="full"
-                        title="Holds each failure for as long as the definition says"
-                    { "Run full length" }
+                    (button("Run", "", drill.needs_application.then_some("It needs your application: run it in a terminal.")))
+                    @if !drill.needs_application {
+                        button name="pace" value="full" title="Holds each failure for as long as the definition says" {
+                            "Run full length"
+                        }
+                        " "
+                        a.button href={ "/drills/" (drill.name) } data-sheet { "On your cluster…" }
+                    }
                 }
             }
         }
     }
 }
 
-/// The runs of one drill, side by side, and what the newest found.
-pub(crate) fn runs(drill: &str, reports: &[(String, Report)]) -> Page {
-    let newest = reports.first();
-    let main = html! {
-        header.story {
-            div {
-                h1 {
-                    (drill)
-                    @if let Some((_, report)) = newest { ": " (verdict(report)) }
-                }
-                @match newest {
-                    Some((_, report)) => {
-                        p { (report.description) }
-                        p {
-                            code { (report.command) }
-                        }
-                    }
-                    None => p { "It has not been run from this directory." },
-                }
-            }
+/// Links to the newest report, which also compares the earlier runs.
+fn last_run(drill: &str, last: &[(String, String, Report)]) -> Markup {
+    html! {
+        @for (_, run, report) in last.iter().filter(|(name, ..)| name == drill) {
+            @let word = if report.outcome.is_empty() { &report.verdict } else { &report.outcome };
+            a href={ "/drills/" (drill) "/" (run) } target="_blank" { (verdict(word, word)) br; small { "Report of " (report.started) } }
         }
-        @if let Some((run, report)) = newest {
-            section #checks {
-                h2 { "Checks" }
-                div.card {
-                    ul.checks {
-                        @for check in &report.checks { (one_check(check)) }
-                    }
-                    p.line {
-                        a.button href={ "/drills/" (drill) "/" (run) } target="_blank" {
-                            "Full report"
-                        }
-                    }
-                }
-            }
-            section #compare {
-                h2 { "Run history" }
-                div.card.wide {
-                    table.list.figures {
-                        thead {
-                            tr {
-                                th { "Run" }
-                                th {}
-                                @for (_, name) in FIGURES {
-                                    th { (name) }
-                                }
-                            }
-                        }
-                        tbody {
-                            @for (run, report) in reports { (one_run(drill, run, report, reports)) }
-                        }
-                    }
-                }
-            }
+    }
+}
+
+/// Says what a drill would change on the user's cluster, and offers to run it there.
+pub(crate) fn confirmation(drill: &str, changes: &Result<Vec<String>, Refused>) -> Page {
+    let title = format!("Run {drill} on your cluster?");
+    let main = html! {
+        h1 { (title) }
+        ul { @for change in changes.iter().flatten() { li { (change) } } }
+        form method="post" action="/drills" {
+            input type="hidden" name="drill" value=(drill);
+            input type="hidden" name="cluster" value="running";
+            (button("Run it here", "danger", changes.as_ref().err().map(|why| why.0.as_str())))
         }
     };
     Page {
-        title: drill.to_owned(),
+        title,
         tab: Tab::Drills,
         main,
         life: Life::Still,
-    }
-}
-
-fn outcome(report: &Report) -> &str {
-    match report.outcome.as_str() {
-        "" if report.passed => "passed",
-        "" if matches!(report.verdict.as_str(), "inconclusive" | "interrupted") => "inconclusive",
-        "" => "failed",
-        outcome => outcome,
-    }
-}
-
-fn verdict(report: &Report) -> String {
-    match report.checks.iter().filter(|check| !check.held).count() {
-        0 => "all checks passed".into(),
-        _ if outcome(report) == "inconclusive" => "inconclusive".into(),
-        1 => "1 check failed".into(),
-        failed => format!("{failed} checks failed"),
-    }
-}
-
-fn one_check(check: &Check) -> Markup {
-    html! {
-        li.bad[!check.held] {
-            b {
-                @if check.held { "✓ " } @else { "✗ " }
-                (check.name)
-            }
-            " "
-            small { (check.detail) }
-        }
-    }
-}
-
-fn one_run(drill: &str, run: &str, report: &Report, all: &[(String, Report)]) -> Markup {
-    let figure =
-        |report: &Report, name: &str| report.figures.get(name).and_then(serde_json::Value::as_u64);
-    html! {
-        tr {
-            td {
-                a href={ "/drills/" (drill) "/" (run) } target="_blank" { (minute(&report.started)) }
-            }
-            td.(if report.passed { "ok" } else { "bad" }) {
-                (outcome(report))
-            }
-            @for (name, _) in FIGURES {
-                @let most = all
-                    .iter()
-                    .filter_map(|(_, report)| figure(report, name))
-                    .max()
-                    .unwrap_or(1)
-                    .max(1);
-                td {
-                    @if let Some(ms) = figure(report, name) {
-                        (time(ms))
-                        svg viewBox="0 0 100 4" preserveAspectRatio="none" aria-hidden="true" {
-                            rect width=(ms * 100 / most) height="4" {}
-                        }
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// `2026-01-31T12:00:00Z` to the minute.
-fn minute(time: &str) -> String {
-    time.get(..16).unwrap_or(time).replace('T', " ")
-}
-
-fn time(ms: u64) -> String {
-    match ms {
-        0..10_000 => format!("{ms} ms"),
-        _ => format!("{:.1} s", ms as f64 / 1_000.0),
     }
 }

@@ -1,17 +1,18 @@
 //! One key: what it does and where, who used it, its materials, who may use it, and what can be
 //! done.
 
-use kms_types::{Region, Timestamp};
+use kms_ops::state_allows;
+use kms_types::{Operation, Region, Timestamp};
 use maud::{Markup, html};
 
 use crate::{
     details::{Details, Grant, Material},
-    events::Event,
+    events::{ENOUGH, Event, Search},
     form::address,
-    keys::{Key, Place},
+    keys::{Key, MAX_DETAILS, Place},
     pages::{
         keys::{short, state, what},
-        layout::{Life, Page, Tab, short_name},
+        layout::{Life, Page, Tab, button, short_name},
         times::{ago, date},
     },
     watch::Now,
@@ -44,23 +45,14 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
                 p {
                     "Status: "
                     span.(mood) { (says) }
-                    @if key.members.len() > 1 && mood == "ok" {
-                        " in "
-                        (key.members.len())
-                        " Regions"
-                    }
+                    @if key.members.len() > 1 && mood == "ok" { " in " (key.members.len()) " Regions" }
                     "."
                     @if let Err(refusal) = &details.last_usage {
                         " Its last use is unknown: " (refusal.to_string())
                     }
                     @if let Ok(Some(usage)) = &details.last_usage {
-                        " Last used "
-                        (ago(*time, (usage.timestamp * 1_000.0) as u64))
-                        " in "
-                        (region)
-                        ": "
-                        (usage.operation)
-                        "."
+                        " Last used " (ago(*time, (usage.timestamp * 1_000.0) as u64))
+                        " in " (region) ": " (usage.operation) "."
                     }
                 }
                 p {
@@ -68,28 +60,28 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
                 }
                 p { small { (place.key_spec) " " (place.key_usage) } }
             }
-            (first_step(key, place, region))
+            @if place.key_state.ends_with("Deletion") {
+                (shown.action("Cancel key deletion", Operation::CancelKeyDeletion, region, html! {}))
+            }
         }
-        (regions(now, key))
+        (regions(shown))
         @if key.places.len() > 1 {
             nav.tabs aria-label="Region" {
                 @for name in in_order(now, key).filter(|name| key.places.contains_key(*name)) {
-                    a   href=({
-                            address(
-                                &format!("/keys/{}", key.id),
-                                &[("in", name.as_str())],
-                            )
-                        })
+                    a href=(address(&format!("/keys/{}", key.id), &[("in", name.as_str())]))
                         aria-current=[(name == region).then_some("true")]
                     { (name) }
                 }
             }
         }
-        (used(details, *time))
-        (materials(key, details))
-        (allowed(key, details))
-        (names(key, place, details))
-        (deletion(key, place, region))
+        section #used {
+            h2 { "Event history" small { "in " (region) ", at " (time.format("%H:%M:%S")) " UTC" } }
+            (search_results(details.calls.as_ref().map_err(ToString::to_string), *time, false))
+        }
+        (materials(shown))
+        (allowed(shown))
+        (names(shown))
+        (deletion(shown))
     };
     Page {
         title: key.name().to_owned(),
@@ -105,278 +97,215 @@ fn in_order<'a>(now: &'a Now, key: &'a Key) -> impl Iterator<Item = &'a Region> 
     all.filter(|name| key.members.contains(*name))
 }
 
-/// The fields that every form about this key has.
-fn about(call: &str, region: &Region, id: &str) -> Markup {
-    html! {
-        input type="hidden" name="call" value=(call);
-        input type="hidden" name="region" value=(region);
-        input type="hidden" name="KeyId" value=(id);
-    }
-}
-
-/// A call without anything to fill in.
-fn call(label: &str, call: &str, region: &Region, id: &str, class: &str) -> Markup {
-    html! {
-        form method="post" {
-            (about(call, region, id))
-            button class=[(!class.is_empty()).then_some(class)] { (label) }
+impl Shown<'_> {
+    /// Returns why a Region cannot carry out the operation on this key now.
+    fn obstacle(&self, operation: Operation, region: &Region) -> Option<String> {
+        use Operation::{
+            DisableKeyRotation, EnableKeyRotation, ReplicateKey, RotateKeyOnDemand,
+            UpdatePrimaryRegion,
+        };
+        if self.now.lost.contains_key(region) {
+            return Some(format!("{region} is unavailable."));
         }
-    }
-}
-
-fn first_step(key: &Key, place: &Place, region: &Region) -> Markup {
-    let id = &key.id;
-    match place.key_state.as_str() {
-        "PendingDeletion" | "PendingReplicaDeletion" => {
-            call("Cancel key deletion", "CancelKeyDeletion", region, id, "go")
+        let shared = [
+            DisableKeyRotation,
+            EnableKeyRotation,
+            ReplicateKey,
+            RotateKeyOnDemand,
+            UpdatePrimaryRegion,
+        ];
+        if shared.contains(&operation)
+            && self.key.is_multi_region()
+            && !self.now.view.has_majority()
+        {
+            return Some("No majority of Regions serves.".into());
         }
-        "Disabled" => call(
-            &format!("Enable in {region}"),
-            "EnableKey",
+        let current = &self.key.places.get(region)?.key_state;
+        let is_allowed = state_allows(operation, current.parse().ok()?);
+        (!is_allowed).then(|| format!("The key is {} in {region}.", state(current)))
+    }
+
+    /// A form that sends one request about this key to `region`.
+    fn action(&self, label: &str, operation: Operation, region: &Region, fields: Markup) -> Markup {
+        self.form(
+            label,
+            operation,
             region,
-            id,
-            "go",
-        ),
-        _ => html! {},
+            fields,
+            self.obstacle(operation, region),
+        )
+    }
+
+    fn form(
+        &self,
+        label: &str,
+        operation: Operation,
+        region: &Region,
+        fields: Markup,
+        obstacle: Option<String>,
+    ) -> Markup {
+        let class = if operation == Operation::ScheduleKeyDeletion {
+            "danger"
+        } else {
+            ""
+        };
+        html! {
+            form.line method="post" {
+                (hidden("call", operation.name())) (hidden("region", region.as_str())) (hidden("KeyId", &self.key.id))
+                (fields)
+                (button(label, class, obstacle.as_deref()))
+            }
+        }
     }
 }
 
-fn regions(now: &Now, key: &Key) -> Markup {
-    let id = &key.id;
-    let is_shared = key.is_multi_region();
-    let free: Vec<&Region> = now
-        .view
-        .data_regions()
-        .map(|region| &region.name)
-        .filter(|name| !key.members.contains(*name))
-        .collect();
-    let primary = key.primary.as_ref();
+fn hidden(name: &str, value: &str) -> Markup {
+    html! { input type="hidden" name=(name) value=(value); }
+}
+
+fn regions(shown: &Shown<'_>) -> Markup {
+    let Shown { now, key, .. } = shown;
+    let all = now.view.data_regions().map(|region| &region.name);
+    let free = Vec::from_iter(all.filter(|name| !key.members.contains(*name)));
+    let primary = key.primary.as_ref().filter(|_| key.is_multi_region());
     html! {
         section #regions {
             h2 { "Regions" }
             div.card {
-                table.list {
-                    tbody {
-                        @for name in in_order(now, key) {
-                            @let here = key
-                                .places
-                                .get(name)
-                                .map_or("", |place| place.key_state.as_str());
-                            @let shown = key.places.get(name).map_or("", Place::effective_state);
-                            @let leads = is_shared && primary == Some(name);
-                            tr id={ "in-" (name) } {
-                                td {
-                                    b { (name) }
-                                    @if leads {
-                                        " "
-                                        span.tag.accent { "primary" }
-                                    }
-                                }
-                                @let is_lost = now.lost.contains_key(name);
-                                td  .({
-                                    if is_lost {
-                                        "bad"
-                                    } else if shown == "Enabled" {
-                                        "ok"
-                                    } else {
-                                        "warn"
-                                    }
-                                })
-                                {
-                                    @if is_lost { "unavailable" } @else if here.is_empty() {
-                                        "unknown"
-                                    } @else { (state(shown)) }
-                                }
-                                td.do {
-                                    @if here == "Enabled" && !is_lost {
-                                        (call("Disable", "DisableKey", name, id, ""))
-                                    }
-                                    @if here == "Disabled" && !is_lost {
-                                        (call("Enable", "EnableKey", name, id, ""))
-                                    }
-                                    @if let Some(primary) = primary.filter(|_| is_shared && !leads && !is_lost) {
-                                        form method="post" {
-                                            (about("UpdatePrimaryRegion", primary, id))
-                                            input type="hidden" name="PrimaryRegion" value=(name);
-                                            button { "Make primary" }
-                                        }
-                                    }
-                                }
-                            }
-                        }
+                table.list { tbody { @for name in in_order(now, key) { (member(shown, name, primary)) } } }
+                @if let Some(primary) = primary {
+                    @for region in free {
+                        @let operation = Operation::ReplicateKey;
+                        @let obstacle = shown.obstacle(operation, primary).or(shown.obstacle(operation, region));
+                        @let target = hidden("ReplicaRegion", region.as_str());
+                        (shown.form(&format!("Replicate to {region}"), operation, primary, target, obstacle))
                     }
-                }
-                @if let (true, Some(primary), false) = (is_shared, primary, free.is_empty()) {
-                    form.line method="post" {
-                        (about("ReplicateKey", primary, id))
-                        label {
-                            "New replica in "
-                            select name="ReplicaRegion" {
-                                @for region in &free {
-                                    option { (region) }
-                                }
-                            }
-                        }
-                        button { "Replicate" }
-                    }
-                }
-                @if !is_shared {
-                    p.hint {
-                        "A single-Region key cannot be replicated."
-                    }
+                } @else {
+                    p.hint { "A single-Region key cannot be replicated." }
                 }
             }
         }
     }
 }
 
-/// Where a refusal is explained.
-pub(crate) fn why(event: &Event) -> String {
-    let mut pairs = vec![("who", event.who.as_str()), ("in", event.region.as_str())];
-    let action = format!("kms:{}", event.operation);
-    pairs.push(("what", &action));
-    pairs.extend(event.key.as_deref().map(|key| ("key", key)));
-    let context: Vec<String> = event
-        .context
-        .iter()
-        .map(|(name, value)| format!("{name}={value}"))
-        .collect();
-    let context = context.join("\n");
-    if !context.is_empty() {
-        pairs.push(("context", &context));
-    }
-    address("/access", &pairs)
-}
-
-/// Calls on record.
-pub(crate) fn calls(events: &[Event], time: Timestamp, has_key: bool) -> Markup {
+fn member(shown: &Shown<'_>, name: &Region, primary: Option<&Region>) -> Markup {
+    let place = shown.key.places.get(name);
+    let (says, mood) = match place.map_or("", Place::effective_state) {
+        _ if shown.now.lost.contains_key(name) => ("unavailable".into(), "bad"),
+        "" => ("unknown".into(), "warn"),
+        current => (
+            state(current),
+            if current == "Enabled" { "ok" } else { "warn" },
+        ),
+    };
+    let (label, switch) = match place.is_some_and(|place| place.key_state == "Disabled") {
+        true => ("Enable", Operation::EnableKey),
+        false => ("Disable", Operation::DisableKey),
+    };
     html! {
-        table.list {
-            thead {
-                tr {
-                    @for name in ["Time", "Principal", "Operation", "Result"] {
-                        th scope="col" { (name) }
-                    }
-                    th.wide-only scope="col" { "Source address" }
-                }
-            }
-            tbody {
-                @for event in events {
-                    tr {
-                        td { (ago(time, event.at_ms)) }
-                        td {
-                            code title=(event.who) { (short_name(&event.who)) }
-                        }
-                        td {
-                            (event.operation)
-                            @if has_key {
-                                @if let Some(key) = &event.key {
-                                    br;
-                                    code { (short(key.rsplit('/').next().unwrap_or(key))) }
-                                }
-                            }
-                        }
-                        td.bad[event.refusal.is_some()] {
-                            @match &event.refusal {
-                                Some(_) if event.is_denied() => {
-                                    "denied "
-                                    a href=(why(event)) { "Why?" }
-                                }
-                                Some((code, message)) => span title=(message) { (code) },
-                                None => "succeeded",
-                            }
-                        }
-                        td.wide-only {
-                            small { (event.from) }
-                        }
-                    }
+        tr id={ "in-" (name) } {
+            td { b { (name) } @if primary == Some(name) { " " span.tag.accent { "primary" } } }
+            td.(mood) { (says) }
+            td.do {
+                (shown.action(label, switch, name, html! {}))
+                @if let Some(primary) = primary.filter(|primary| *primary != name) {
+                    @let operation = Operation::UpdatePrimaryRegion;
+                    @let obstacle = shown.obstacle(operation, name).or(shown.obstacle(operation, primary));
+                    (shown.form("Make primary", operation, primary, hidden("PrimaryRegion", name.as_str()), obstacle))
                 }
             }
         }
     }
 }
 
-/// Names the records that a search could not read.
-pub(crate) fn search_warnings(search: Option<&crate::events::Search>) -> Markup {
+/// Shows the requests that a search has found, and what it could not read.
+pub(crate) fn search_results(
+    search: Result<&Search, String>,
+    time: Timestamp,
+    has_key: bool,
+) -> Markup {
     html! {
         @for warning in search.iter().flat_map(|search| &search.warnings) {
             p.trouble { "This list may be incomplete. " (warning) }
         }
-    }
-}
-
-fn used(details: &Details, time: Timestamp) -> Markup {
-    html! {
-        section #used {
-            h2 {
-                "Event history"
-                small { "in " (details.region) }
-            }
-            (search_warnings(details.calls.as_ref().ok()))
-            div.card {
-                @match &details.calls {
-                    Ok(found) if !found.events.is_empty() => (calls(&found.events, time, false)),
-                    Ok(found) if found.is_cut_off => p.hint {
-                        "No events were found, but not all records were searched: "
-                        code { "meridian audit who" } " shows details."
-                    },
-                    Ok(_) => p.hint { "No events in the retained audit records." },
-                    Err(refusal) => p.hint { "The records could not be searched: " (refusal.to_string()) },
-                }
+        div.card {
+            @match search {
+                Ok(found) if !found.events.is_empty() => table.list {
+                    thead { tr {
+                        @for name in ["Time", "Principal", "Operation", "Result"] { th scope="col" { (name) } }
+                        th.wide-only scope="col" { "Source address" }
+                    } }
+                    tbody { @for event in found.events.iter().take(ENOUGH) { (one_event(event, time, has_key)) } }
+                },
+                Ok(found) if found.is_cut_off => p.hint { "None were found, but not all records were searched." },
+                Ok(_) => p.hint { "None in the retained audit records." },
+                Err(why) => p.hint { "The records could not be searched: " (why) },
             }
         }
     }
 }
 
-fn materials(key: &Key, details: &Details) -> Markup {
-    let primary = key.primary.as_ref().unwrap_or(&details.region);
-    let id = &key.id;
+fn one_event(event: &Event, time: Timestamp, has_key: bool) -> Markup {
     html! {
-        @if let Ok(rotation) = &details.rotation {
-            section #materials {
-                h2 {
-                    "Key rotation"
-                    small { "earlier key material still decrypts" }
+        tr {
+            td { (ago(time, event.at_ms)) }
+            td { code title=(event.who) { (short_name(&event.who)) } }
+            td {
+                (event.operation)
+                @if has_key {
+                    br;
+                    small { (event.region) " " }
+                    @if let Some(key) = &event.key { code { (short(key.rsplit('/').next().unwrap_or(key))) } }
                 }
+            }
+            td.bad[event.refusal.is_some()] {
+                @match &event.refusal {
+                    Some(_) if event.is_denied() => {
+                        "denied " a href=(address("/access", &[("event", &event.id)])) { "Why?" }
+                    }
+                    Some((code, message)) => span title=(message) { (code) },
+                    None => "succeeded",
+                }
+            }
+            td.wide-only { small { (event.from) } }
+        }
+    }
+}
+
+fn materials(shown: &Shown<'_>) -> Markup {
+    let Shown {
+        key,
+        details,
+        place,
+        ..
+    } = shown;
+    let primary = key.primary.as_ref().unwrap_or(&details.region);
+    let period = html! {
+        label { "Every " input.short name="RotationPeriodInDays" value="365" inputmode="numeric"; " days" }
+    };
+    html! {
+        @if place.key_spec == "SYMMETRIC_DEFAULT" {
+            section #materials {
+                h2 { "Key rotation" small { "earlier key material still decrypts" } }
                 div.card {
-                    @if let Err(refusal) = &details.materials {
-                        p.hint { "Key materials: " (refusal.to_string()) }
+                    @match &details.materials {
+                        Ok(all) => ol.materials { @for material in all { (one_material(material)) } },
+                        Err(refusal) => p.hint { "Key materials: " (refusal) },
                     }
-                    @if let Ok(materials) = &details.materials {
-                        ol.materials {
-                            @for material in materials { (one_material(material)) }
-                        }
-                    }
-                    div.line {
-                        @if rotation.on_demand_rotation_start_date.is_some() {
-                            span.warn { "A rotation is in progress. " }
-                        }
-                        (call("Rotate now", "RotateKeyOnDemand", primary, id, ""))
-                        @if rotation.key_rotation_enabled {
-                            span {
-                                "Rotates automatically every "
-                                (rotation.rotation_period_in_days.unwrap_or(365))
-                                " days"
-                                @if let Some(next) = rotation.next_rotation_date {
-                                    ", next on "
-                                    (date(next))
-                                }
-                                "."
-                            }
-                            (call("Disable automatic rotation", "DisableKeyRotation", primary, id, ""))
-                        } @else {
-                            form method="post" {
-                                (about("EnableKeyRotation", primary, id))
-                                button { "Enable automatic rotation" }
-                                label {
-                                    " every "
-                                    input
-                                        .short
-                                        name="RotationPeriodInDays"
-                                        value="365"
-                                        inputmode="numeric";
-                                    " days"
-                                }
+                    @match &details.rotation {
+                        Err(refusal) => p.hint { "Rotation: " (refusal) },
+                        Ok(rotation) => {
+                            @let operation = Operation::RotateKeyOnDemand;
+                            @let is_busy = rotation.on_demand_rotation_start_date.map(|_| "A rotation is in progress.".into());
+                            (shown.form("Rotate now", operation, primary, html! {}, shown.obstacle(operation, primary).or(is_busy)))
+                            @if rotation.key_rotation_enabled {
+                                (shown.action("Disable automatic rotation", Operation::DisableKeyRotation, primary, html! { span {
+                                    "Rotates every " (rotation.rotation_period_in_days.unwrap_or(365)) " days"
+                                    @if let Some(next) = rotation.next_rotation_date { ", next on " (date(next)) }
+                                    "."
+                                } }))
+                            } @else if place.origin == "AWS_KMS" {
+                                (shown.action("Enable automatic rotation", Operation::EnableKeyRotation, primary, period))
                             }
                         }
                     }
@@ -410,182 +339,121 @@ fn one_material(material: &Material) -> Markup {
     }
 }
 
-fn allowed(key: &Key, details: &Details) -> Markup {
+fn allowed(shown: &Shown<'_>) -> Markup {
+    let Shown {
+        key,
+        details,
+        place,
+        ..
+    } = shown;
     let region = &details.region;
-    let edit = address("/policy", &[("key", &key.id), ("in", region.as_str())]);
+    let uses: &[&str] = match place.key_usage.as_str() {
+        "SIGN_VERIFY" => &["Sign", "Verify"],
+        "GENERATE_VERIFY_MAC" => &["GenerateMac", "VerifyMac"],
+        "KEY_AGREEMENT" => &["DeriveSharedSecret"],
+        _ if place.key_spec == "SYMMETRIC_DEFAULT" => &["Encrypt", "Decrypt", "GenerateDataKey"],
+        _ => &["Encrypt", "Decrypt"],
+    };
+    let terms = html! {
+        input name="GranteePrincipal" placeholder="the grantee's ARN" aria-label="Grantee";
+        input name="Name" placeholder="name, optional" aria-label="Grant name";
+        @for name in uses { label.box { input type="checkbox" name="Operations" value=(name) checked; (name) } }
+    };
     html! {
         section #allowed {
-            h2 {
-                "Key policy and grants"
-                small { "in " (region) }
-            }
+            h2 { "Key policy and grants" small { "in " (region) } }
             div.card {
                 @match &details.policy {
                     Ok(policy) => {
-                        details {
-                            summary { "Key policy" }
-                            pre { (policy) }
-                        }
+                        details { summary { "Key policy" } pre { (policy) } }
                         p.line {
-                            a.button href=(edit) { "Edit policy" }
+                            a.button href=(address("/policy", &[("key", &key.id), ("in", region.as_str())])) { "Edit policy" }
                             span { "You can preview the effects before saving." }
                         }
                     }
-                    Err(refusal) => p.hint { (refusal.to_string()) },
+                    Err(refusal) => p.hint { (refusal) },
                 }
                 @match &details.grants {
                     Ok(grants) => {
-                        @if !grants.is_empty() {
-                            table.list {
-                                tbody {
-                                    @for grant in grants { (one_grant(grant, region, &key.id)) }
-                                }
-                            }
-                        }
+                        table.list { tbody { @for grant in grants { (one_grant(shown, grant)) } } }
+                        @if grants.len() > MAX_DETAILS { p.hint { "The key may have more grants than these." } }
                     }
-                    Err(refusal) => p.hint { "Grants: " (refusal.to_string()) },
+                    Err(refusal) => p.hint { "Grants: " (refusal) },
                 }
-                details.form {
-                    summary { "Create grant" }
-                    form method="post" {
-                        (about("CreateGrant", region, &key.id))
-                        label {
-                            span { "Grantee" }
-                            input
-                                name="GranteePrincipal"
-                                placeholder="arn:aws:iam::000000000000:role/app";
-                        }
-                        label {
-                            span { "Operations" }
-                            input name="Operations" value="Encrypt, Decrypt";
-                        }
-                        label {
-                            span { "Name" }
-                            input name="Name" placeholder="optional";
-                        }
-                        button.go { "Grant" }
-                    }
-                }
+                (shown.action("Create grant", Operation::CreateGrant, region, terms))
             }
         }
     }
 }
 
-fn one_grant(grant: &Grant, region: &Region, id: &str) -> Markup {
+fn one_grant(shown: &Shown<'_>, grant: &Grant) -> Markup {
     html! {
         tr {
             td {
                 code title=(grant.grantee_principal) { (short_name(&grant.grantee_principal)) }
-                @if !grant.name.is_empty() {
-                    br;
-                    small { (grant.name) }
-                }
+                @if !grant.name.is_empty() { br; small { (grant.name) } }
             }
             td {
                 (grant.operations.join(", "))
-                @if !grant.constraints.is_null() {
-                    br;
-                    small { "only with " (grant.constraints.to_string()) }
-                }
+                @if !grant.constraints.is_null() { br; small { "only with " (grant.constraints.to_string()) } }
             }
             td.do {
-                form method="post" {
-                    (about("RevokeGrant", region, id))
-                    input type="hidden" name="GrantId" value=(grant.grant_id);
-                    button { "Revoke" }
-                }
+                (shown.action("Revoke", Operation::RevokeGrant, &shown.details.region, hidden("GrantId", &grant.grant_id)))
             }
         }
     }
 }
 
-fn names(key: &Key, place: &Place, details: &Details) -> Markup {
-    let region = &details.region;
-    let id = &key.id;
+fn names(shown: &Shown<'_>) -> Markup {
+    let Shown {
+        key,
+        details,
+        place,
+        ..
+    } = shown;
+    let action = |label, operation, fields| shown.action(label, operation, &details.region, fields);
     html! {
         section #names {
-            h2 {
-                "Aliases and tags"
-                small { "in " (region) }
-            }
+            h2 { "Aliases and tags" small { "in " (details.region) } }
             div.card {
                 div.chips {
-                    @for alias in key.aliases_in(region) {
-                        div.fault {
-                            code { (alias) }
-                            form method="post" {
-                                (about("DeleteAlias", region, id))
-                                input type="hidden" name="AliasName" value=(alias);
-                                button { "Remove" }
-                            }
-                        }
+                    @for alias in key.aliases_in(&details.region) {
+                        (action("Remove", Operation::DeleteAlias, html! { code { (alias) } (hidden("AliasName", alias)) }))
                     }
-                    @if let Err(refusal) = &details.tags {
-                        p.hint { "Tags: " (refusal.to_string()) }
-                    }
+                    @if let Err(refusal) = &details.tags { p.hint { "Tags: " (refusal) } }
                     @for tag in details.tags.iter().flatten() {
-                        div.fault {
-                            code { (tag.tag_key) "=" (tag.tag_value) }
-                            form method="post" {
-                                (about("UntagResource", region, id))
-                                input type="hidden" name="TagKeys" value=(tag.tag_key);
-                                button { "Remove" }
-                            }
-                        }
+                        (action("Remove", Operation::UntagResource, html! {
+                            code { (tag.tag_key) "=" (tag.tag_value) } (hidden("TagKeys", &tag.tag_key))
+                        }))
                     }
                 }
-                form.line method="post" {
-                    input type="hidden" name="call" value="CreateAlias";
-                    input type="hidden" name="region" value=(region);
-                    input type="hidden" name="TargetKeyId" value=(id);
-                    input name="AliasName" value="alias/" aria-label="Alias";
-                    button { "Add alias" }
-                }
-                form.line method="post" {
-                    (about("TagResource", region, id))
+                (action("Add alias", Operation::CreateAlias, html! {
+                    (hidden("TargetKeyId", &key.id)) input name="AliasName" value="alias/" aria-label="Alias";
+                }))
+                (action("Add tag", Operation::TagResource, html! {
                     input name="TagKey" placeholder="tag" aria-label="Tag";
                     input name="TagValue" placeholder="value" aria-label="Tag value";
-                    button { "Add tag" }
-                }
-                form.line method="post" {
-                    (about("UpdateKeyDescription", region, id))
-                    input
-                        name="Description"
-                        value=(place.description)
-                        placeholder="description"
-                        aria-label="Description";
-                    button { "Save description" }
-                }
+                }))
+                (action("Save description", Operation::UpdateKeyDescription, html! {
+                    // Browsers drop a first line break, which must not be the description's.
+                    textarea name="Description" rows="1" placeholder="description" aria-label="Description" {
+                        "\n" (place.description)
+                    }
+                }))
             }
         }
     }
 }
 
-fn deletion(key: &Key, place: &Place, region: &Region) -> Markup {
-    let is_pending = place.key_state.starts_with("Pending");
+fn deletion(shown: &Shown<'_>) -> Markup {
+    let region = &shown.details.region;
+    let window = html! {
+        label { "In " (region) " after " input.short name="PendingWindowInDays" value="30" inputmode="numeric"; " days" }
+    };
     html! {
-        @if !is_pending {
-            section #deletion {
-                h2 { "Key deletion" }
-                div.card {
-                    form.line method="post" {
-                        (about("ScheduleKeyDeletion", region, &key.id))
-                        label {
-                            "In "
-                            (region)
-                            " after "
-                            input.short name="PendingWindowInDays" value="30" inputmode="numeric";
-                            " days"
-                        }
-                        button.danger { "Schedule key deletion" }
-                        span {
-                            "After deletion, its ciphertexts cannot be decrypted"
-                            @if key.members.len() > 1 { " in this Region" }
-                            ". You can cancel during the waiting period."
-                        }
-                    }
-                }
-            }
+        section #deletion {
+            h2 { "Key deletion" small { "after it, this Region cannot decrypt the key's ciphertexts" } }
+            div.card { (shown.action("Schedule key deletion", Operation::ScheduleKeyDeletion, region, window)) }
         }
     }
 }

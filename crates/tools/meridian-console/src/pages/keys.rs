@@ -10,7 +10,7 @@ use crate::{
         layout::{Life, Page, Tab},
         times::date,
     },
-    story::Condition,
+    story::{Condition, since},
     watch::Now,
 };
 
@@ -75,7 +75,9 @@ pub(crate) fn page(now: &Now, found: &KeyPage<'_>) -> Page {
         @for (region, refusal) in &now.keys.unread {
             p.trouble {
                 (region)
-                " could not be read. Its keys are shown as last seen. "
+                " could not be read. Its keys are shown as last seen"
+                @if let Some(at) = now.keys.outdated_since(|it| it == region) { ", up to " (since(at)) " ago" }
+                ". "
                 small { (refusal.code) }
             }
         }
@@ -101,7 +103,12 @@ pub(crate) fn page(now: &Now, found: &KeyPage<'_>) -> Page {
                 }
             }
             p #pages.line {
-                span { (number(found.matches)) " found. Page " (query.page) " of " (found.pages) "." }
+                span {
+                    (number(found.matches)) " found. Page " (query.page) " of " (found.pages) "."
+                    @if let Some(at) = now.keys.outdated_since(|it| !now.keys.unread.contains_key(it)) {
+                        " Search and sorting use details from up to " (since(at)) " ago."
+                    }
+                }
                 @if query.page > 1 {
                     a.button href=(query.link_to_page(query.page - 1)) { "Previous" }
                 }
@@ -243,14 +250,17 @@ pub(crate) fn what(key: &Key, now: &Now) -> (String, &'static str) {
         let region = now.view.region(name.as_str());
         region.is_some_and(|region| Condition::of(region).is_lost())
     };
-    let others = key
-        .places
-        .iter()
-        .filter(|(_, place)| !["Enabled", ""].contains(&place.effective_state()));
+    let others = key.places.iter().filter(|(region, place)| {
+        !is_lost(region) && !["Enabled", ""].contains(&place.effective_state())
+    });
     match (place.key_state.as_str(), &key.primary) {
         _ if !key.members.is_empty() && key.members.iter().all(is_lost) => {
             let names: Vec<&str> = key.members.iter().map(|region| region.as_str()).collect();
             (format!("unavailable in {}", names.join(", ")), "bad")
+        }
+        // The primary's last state may be out of date.
+        (_, Some(primary)) if is_lost(primary) && others.clone().next().is_none() => {
+            (format!("primary Region {primary} is unavailable"), "warn")
         }
         ("PendingDeletion", _) => {
             let date = place.deletion_date.map(date).unwrap_or_default();
@@ -262,9 +272,6 @@ pub(crate) fn what(key: &Key, now: &Now) -> (String, &'static str) {
         }
         _ if place.is_loading => ("loading".into(), "ok"),
         ("", _) => ("details unavailable".into(), "warn"),
-        (_, Some(primary)) if is_lost(primary) => {
-            (format!("primary Region {primary} is unavailable"), "warn")
-        }
         _ => match others.clone().next() {
             Some(_) if key.members.len() > 1 => {
                 let all = others
@@ -289,6 +296,13 @@ pub(crate) fn state(state: &str) -> String {
 }
 
 fn create(regions: &[&RegionView]) -> Markup {
+    let absence = |region: &RegionView| {
+        if region.serves() {
+            ""
+        } else {
+            " (unavailable)"
+        }
+    };
     html! {
         details #create.card.form {
             summary { "Create key" }
@@ -310,7 +324,7 @@ fn create(regions: &[&RegionView]) -> Markup {
                     span { "Region" }
                     select name="region" {
                         @for region in regions {
-                            option { (region.name) }
+                            option value=(region.name) disabled[!region.serves()] { (region.name) (absence(region)) }
                         }
                     }
                 }
@@ -319,8 +333,8 @@ fn create(regions: &[&RegionView]) -> Markup {
                         legend { "Replicas" }
                         @for region in regions {
                             label.box {
-                                input type="checkbox" name="Replica" value=(region.name);
-                                (region.name)
+                                input type="checkbox" name="Replica" value=(region.name) disabled[!region.serves()];
+                                (region.name) (absence(region))
                             }
                         }
                     }

@@ -50,6 +50,30 @@ pub(crate) struct Note {
     pub(crate) is_refusal: bool,
 }
 
+impl Note {
+    pub(crate) fn done(text: impl Into<String>) -> Self {
+        Self {
+            text: text.into(),
+            command: None,
+            is_refusal: false,
+        }
+    }
+
+    pub(crate) fn refusal(text: impl Into<String>) -> Self {
+        Self {
+            is_refusal: true,
+            ..Self::done(text)
+        }
+    }
+
+    pub(crate) fn with_command(self, command: String) -> Self {
+        Self {
+            command: Some(command),
+            ..self
+        }
+    }
+}
+
 /// The whole page. `who` is whom its calls come from.
 pub(crate) fn whole(page: &Page, note: Option<&Note>, who: &str, view: &View) -> String {
     // Drills break what they run on.
@@ -101,7 +125,7 @@ fn show(note: &Note) -> Markup {
         div.note.refusal[note.is_refusal] {
             p { (note.text) }
             @if let Some(command) = &note.command {
-                code { (command) }
+                code.command { (command) }
             }
         }
     }
@@ -122,14 +146,23 @@ pub(crate) fn short_name(arn: &str) -> &str {
 
 /// A form of one button that has a command carried out.
 pub(crate) fn order(label: &str, order: &str, class: &str) -> Markup {
+    html! { form method="post" action="/" { button class=(class) name="order" value=(order) { (label) } } }
+}
+
+/// A submit button, which is disabled if something keeps its action from working now.
+pub(crate) fn button(label: &str, class: &str, obstacle: Option<&str>) -> Markup {
     html! {
-        form method="post" action="/" {
-            button
-                class=[(!class.is_empty()).then_some(class)]
-                name="word"
-                value=(order)
-                title={ "meridian " (order) }
-            { (label) }
-        }
+        button class=(class) disabled[obstacle.is_some()] { (label) }
+        @if let Some(obstacle) = obstacle { small.obstacle { (obstacle) } }
     }
+}
+
+/// A label that shows a verdict by a sign as well as by its color.
+pub(crate) fn verdict(verdict: &str, label: &str) -> Markup {
+    let (mood, sign) = match verdict {
+        "passed" => ("ok", "✓"),
+        "failed" => ("bad", "✗"),
+        _ => ("warn", "?"),
+    };
+    html! { span.tag.(mood) { (sign) " " (label) } }
 }

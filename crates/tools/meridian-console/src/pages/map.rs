@@ -40,10 +40,7 @@ pub(crate) fn page(now: &Now, run: Option<&Run>) -> Page {
             @if let Some(step) = &story.next { (order(&step.label, &step.order, "go")) }
         }
         @if let Some(run) = run.filter(|run| run.end.is_none()) {
-            p.trouble {
-                "A drill is running on this cluster: "
-                a href="/drills" { (run.name) }
-            }
+            p.hint { "The drill " a href="/drills" { (run.name) } " is running." }
         }
         (loading_notice(now))
         (regions(now))
@@ -115,7 +112,7 @@ fn card(now: &Now, region: &RegionView) -> Markup {
                 }
                 @if region.is_witness {
                     span { "witness: votes, but holds no keys" }
-                } @else {
+                } @else if !now.keys.all.is_empty() {
                     span {
                         b { (held) }
                         @if held == 1 { " key" } @else { " keys" }
@@ -159,7 +156,7 @@ fn circle(view: &View, region: &RegionView, node: &Node) -> Markup {
 }
 
 /// Every two Regions, and how far apart they are.
-fn links(view: &View) -> Markup {
+pub(crate) fn links(view: &View) -> Markup {
     let all = &view.regions;
     let pairs = all
         .iter()
@@ -270,31 +267,13 @@ fn breaking(view: &View) -> Markup {
                         (order(&fault.end.label, &fault.end.order, ""))
                     }
                 }
-                @if faults.len() > 2 { (order("Heal all faults", "local heal", "")) }
+                @if faults.len() > 1 { (order("Heal all faults", "local heal --all", "")) }
                 @if let Some(first) = names.first() {
-                    ({
-                        order(
-                            &format!("Kill {first}"),
-                            &format!("local kill {first}"),
-                            "",
-                        )
-                    })
-                    ({
-                        order(
-                            "Freeze its leader",
-                            &format!("local pause {first}/leader"),
-                            "",
-                        )
-                    })
+                    (order(&format!("Kill {first}"), &format!("local kill {first}"), ""))
+                    (order("Freeze its leader", &format!("local pause {first}/leader"), ""))
                 }
                 @if let [first, second, ..] = names.as_slice() {
-                    ({
-                        order(
-                            "Partition a link",
-                            &format!("local partition {first} {second}"),
-                            "",
-                        )
-                    })
+                    (order("Partition a link", &format!("local partition {first} {second}"), ""))
                     (order("Add inter-Region latency", "local latency --preset aws", ""))
                 }
                 a.button href="/break" data-sheet { "More…" }
@@ -304,7 +283,7 @@ fn breaking(view: &View) -> Markup {
 }
 
 /// Who opens what another encrypted.
-pub(crate) fn heart(now: &Now) -> Markup {
+fn heart(now: &Now) -> Markup {
     let regions: Vec<Region> = now
         .view
         .data_regions()
@@ -378,12 +357,7 @@ fn matrix(heart: &Heart, regions: &[Region]) -> Markup {
                                 }
                             }
                             @for to in regions {
-                                ({
-                                    pulse(
-                                        heart.cells.get(&(from.clone(), to.clone())),
-                                        heart.beat,
-                                    )
-                                })
+                                (pulse(heart.cells.get(&(from.clone(), to.clone())), heart.beat))
                             }
                         }
                     }
@@ -461,7 +435,8 @@ fn median(cell: &Cell) -> String {
         })
 }
 
-fn keys(now: &Now) -> Markup {
+/// Returns the keys that the map shows, those that need a look first, and the number of all.
+pub(crate) fn first_keys(now: &Now) -> (Vec<&Key>, usize) {
     let mut keys: Vec<&Key> = now
         .keys
         .search("")
@@ -471,13 +446,24 @@ fn keys(now: &Now) -> Markup {
     let all = keys.len();
     let looks = |key: &&Key| what(key, now).1 != "ok";
     keys.sort_by_cached_key(|key| !looks(key));
+    keys.truncate(MOST_KEYS);
+    (keys, all)
+}
+
+fn keys(now: &Now) -> Markup {
+    let (keys, all) = first_keys(now);
     html! {
         section #keys {
-            h2 { "Keys" }
+            h2 {
+                "Keys"
+                @if let Some(at) = now.keys.outdated_since(|it| !now.lost.contains_key(it)) {
+                    small { "the counts and the choice of keys may be " (since(at)) " old" }
+                }
+            }
             div.card {
                 table.list {
                     tbody {
-                        @for key in keys.iter().take(MOST_KEYS) {
+                        @for key in keys {
                             @let (says, mood) = what(key, now);
                             tr {
                                 td { (name_of(key)) }

@@ -16,6 +16,8 @@ pub(crate) struct Shown<'a> {
     pub(crate) key: &'a Key,
     pub(crate) region: &'a Region,
     pub(crate) text: &'a str,
+    /// The fingerprint of the policy that `text` would replace.
+    pub(crate) base: Option<String>,
     pub(crate) effects: Result<AccessEffect, Refused>,
 }
 
@@ -25,6 +27,7 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
         key,
         region,
         text,
+        base,
         effects,
     } = shown;
     let own = address("/policy", &[("key", &key.id), ("in", region.as_str())]);
@@ -46,6 +49,7 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
             form.card.form method="post" action=(own) data-try="#effects" {
                 input type="hidden" name="region" value=(region);
                 input type="hidden" name="KeyId" value=(key.id);
+                input type="hidden" name="base" value=[base];
                 textarea.code name="Policy" rows="26" spellcheck="false" aria-label="Key policy" {
                     (text)
                 }
@@ -54,7 +58,12 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
                     button { "Preview" }
                 }
             }
-            div #effects { (beside(effects)) }
+            div #effects.card {
+                @match effects {
+                    Ok(effect) => (access_effect(effect)),
+                    Err(why) => p.trouble { (why) },
+                }
+            }
         }
     };
     Page {
@@ -65,23 +74,13 @@ pub(crate) fn page(shown: &Shown<'_>) -> Page {
     }
 }
 
-fn beside(effects: &Result<AccessEffect, Refused>) -> Markup {
-    let effects = match effects {
-        Ok(effects) => effects,
-        Err(refused) => {
-            return html! {
-                div.card {
-                    p.trouble { (refused.0) }
-                }
-            };
-        }
-    };
+pub(crate) fn access_effect(effects: &AccessEffect) -> Markup {
     let sides = [
         ("gains", effects.widens, &effects.gains),
         ("loses", effects.narrows, &effects.losses),
     ];
     html! {
-        div.card {
+        div {
             @for (verb, verdict, callers) in sides {
                 @match verdict {
                     AccessVerdict::No => p.hint { "Nobody " (verb) " access." },

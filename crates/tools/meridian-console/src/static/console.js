@@ -4,7 +4,9 @@ const find = (what, where = document) => where.querySelector(what);
 
 // Makes `old` what `next` is, and keeps what is the same: focus, open menus, what is being typed.
 function become(old, next) {
-  if (old.nodeName !== next.nodeName || old.id !== next.id) return old.replaceWith(next);
+  // What was typed into one field must not end up in another.
+  const field = (node) => node.getAttribute?.("name");
+  if (old.nodeName !== next.nodeName || old.id !== next.id || field(old) !== field(next)) return old.replaceWith(next);
   if (old.nodeType !== Node.ELEMENT_NODE) {
     if (old.data !== next.data) old.data = next.data;
     return;
@@ -55,14 +57,20 @@ function follow() {
 // A page that came as an answer takes the place of this one.
 function arrive(text, address) {
   const page = read(text);
-  if (!find("main", page)) return location.assign(address);
+  if (!find("main", page)) {
+    find("#sheet").close();
+    const note = Object.assign(document.createElement("div"), { className: "note refusal", textContent: text });
+    return find("#note").replaceChildren(note);
+  }
   const { pathname, search } = new URL(address);
   if (pathname + search !== location.pathname + location.search) {
     history.pushState(null, "", pathname + search);
     scrollTo(0, 0);
   }
   document.title = page.title;
-  for (const part of ["nav", "#note", "main"]) become(find(part), find(part, page));
+  for (const part of ["nav", "main"]) become(find(part), find(part, page));
+  // A new element, because a patched one would stay faded.
+  find("#note").replaceChildren(...find("#note", page).childNodes);
   find("#sheet").close();
   follow();
 }
@@ -78,6 +86,8 @@ addEventListener("submit", async (event) => {
   try {
     const answer = await fetch(address, { method: "POST", body });
     arrive(await answer.text(), answer.url);
+    // An edited field no longer follows the page.
+    if (submitter && !find("#note .refusal")) form.reset();
   } catch {
     document.body.classList.add("alone");
   } finally {
@@ -87,6 +97,7 @@ addEventListener("submit", async (event) => {
 
 addEventListener("click", async (event) => {
   const link = event.target.closest("a[data-sheet]");
+  if (event.target.closest("#note") && getSelection().isCollapsed) find("#note").replaceChildren();
   if (event.target === find("#sheet")) event.target.close();
   if (!link || event.ctrlKey || event.metaKey || event.shiftKey) return;
   event.preventDefault();
