@@ -2,15 +2,19 @@
 
 use futures::future::join_all;
 use kms_admin::{AdminClient, access_model};
-use kms_failover::risk::{callers::CallerCheck, facts::DeploymentFacts};
+use kms_failover::risk::{
+    callers::CallerCheck,
+    facts::{DeploymentFacts, KeyCondition},
+};
 use kms_failover::{
     callers::{self, Sessions},
     deployment::Deployment,
     grouping::Request,
     tested::Tested,
+    traffic::Call,
 };
 use kms_os::span::Span;
-use kms_types::{Region, Timestamp};
+use kms_types::{GrantOperation, Region, Timestamp};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -125,6 +129,7 @@ pub(super) async fn replay(
                 check.gaps = log.gaps.into_iter().collect();
                 check.log_begins = log.log_begins_s.map(date);
                 requests = log.groups;
+                requests.retain(|(request, _)| !describes_retired_key(request, facts));
             }
             Err(why) => check.gaps.push(why.clone()),
         }
@@ -144,6 +149,19 @@ pub(super) async fn replay(
         .err()
         .map(|why| format!("aliases and permissions: {why}")));
     result
+}
+
+/// DescribeKey still succeeds on a key that is pending deletion, but no caller can depend on it.
+fn describes_retired_key(request: &Request, facts: &DeploymentFacts) -> bool {
+    let is_retired = |call: &Call| {
+        let region = facts.regions.get(&call.key.region);
+        let key = region.and_then(|region| region.keys.get(&call.key.key));
+        call.operation == GrantOperation::DescribeKey
+            // An alias may name another key by now.
+            && call.key_id.as_ref().is_none_or(|id| !id.contains("alias/"))
+            && key.is_some_and(|key| key.condition == KeyCondition::PendingDeletion)
+    };
+    matches!(request, Request::Key { calls, .. } if calls.iter().all(is_retired))
 }
 
 async fn open_logs<'a>(
