@@ -10,7 +10,10 @@ use kms_admin::{
 };
 use kms_state::Level;
 use kms_types::Region;
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -32,6 +35,8 @@ pub struct Failback<'a> {
     pub access: &'a Access,
     /// The Region that was lost, and runs again.
     pub to: &'a Region,
+    /// The ids of keys that stay where they are.
+    pub except: &'a BTreeSet<String>,
     /// How long to wait for it to catch up.
     pub wait: Duration,
     /// Returns the identity home although that undoes IAM changes.
@@ -174,7 +179,10 @@ impl Failback<'_> {
                 Some(mut node) => {
                     let read = async {
                         others.push(node.status(Default::default()).await?);
-                        registers::filter(&node, |it| it.takeover.is_some()).await
+                        registers::filter(&node, |it| {
+                            it.takeover.is_some() && !self.except.contains(&it.key)
+                        })
+                        .await
                     };
                     read.await.map_err(|error| error.to_string())
                 }

@@ -54,6 +54,7 @@ pub(super) async fn run(args: &FailbackArgs) -> Result<(), Failure> {
     let failback = Failback {
         access: &args.access.open()?,
         to: &args.to,
+        except: &Default::default(),
         wait: Duration::from_millis(args.wait.as_ms()),
         accepts_iam_loss: args.accept_iam_loss,
         secrets: &args.home_keys.open()?,
