@@ -19,7 +19,8 @@ def test_every_built_in_drill_runs_by_name_and_takes_lost_if_it_loses_a_region(b
         assert "--report-dir" in meridian("drill", name, "--help").stdout
         for command in ([name], ["run", name]):
             # A Region that the cluster lacks ends the drill before any node starts.
-            said = meridian("drill", *command, "--lost", "sa-east-1", "--store", tmp_path, check=False)
+            probe = ["--probe-command", "true"] if drill["needs_application"] else []
+            said = meridian("drill", *command, *probe, "--lost", "sa-east-1", "--store", tmp_path, check=False)
             expected = f"`sa-east-1` to be `{LOST_PARTS[name]}`" if name in LOST_PARTS else "--lost: "
             assert said.returncode == (1 if name in LOST_PARTS else 2), (name, said.stderr)
             assert expected in said.stderr, (name, said.stderr)

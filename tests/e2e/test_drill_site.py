@@ -364,28 +364,6 @@ def test_heal_returns_a_running_cluster_to_its_earlier_faults(cluster, undo_file
         cluster.local("heal", "--all")
 
 
-@pytest.mark.slow
-def test_the_printed_commands_fail_back_the_users_keys_and_the_identity_home(cluster, undo_files, tmp_path):
-    def primaries():
-        described = [gateway(cluster, OTHER).describe_key(KeyId=key)["KeyMetadata"] for key in (moved, unmoved)]
-        regions = [each["MultiRegionConfiguration"]["PrimaryKey"]["Region"] for each in described]
-        return [*regions, views(cluster)[OTHER]["identity"]["home"]]
-
-    cluster.wait_ready()
-    moved, unmoved = multi_region_key(cluster, HOME, OTHER), multi_region_key(cluster, OTHER, HOME)
-    of_earlier_drill = multi_region_key(cluster, HOME, OTHER)
-    gateway(cluster, HOME).update_key_description(KeyId=of_earlier_drill, Description="drill change 3")
-    promote = {"promote": {"from": HOME, "to": OTHER, "within": "60s"}}
-    file = write_drill(tmp_path, {"kill": HOME}, promote, load={"rate": 5, "keys": 1})
-    done = meridian("drill", "run", file, *drills.on(cluster), "--store", tmp_path / "store", "--json")
-    assert json.loads(done.stdout)["passed"] and undo_files() == []
-    assert primaries() == [OTHER] * 3 and f"the identity home is now {OTHER}" in done.stderr
-    assert of_earlier_drill not in done.stderr
-    for line in done.stderr.partition("To fail back, run:\n")[2].splitlines():
-        meridian(*shlex.split(line, comments=True)[1:])
-    wait_until(lambda: primaries() == [HOME, OTHER, HOME], "the failback")
-
-
 # This moves the identity home of the shared cluster, so it comes last.
 @pytest.mark.slow
 def test_a_failover_counts_while_the_lost_region_is_being_started(cluster, tmp_path, monkeypatch):

@@ -599,6 +599,7 @@ fn drill(error: &drill::Error) -> ErrorClass {
         | E::Report(_)
         | E::ChecksFailed(_)
         | E::NotHealed
+        | E::NotRestored
         | E::CommandStillRunning => Bad,
     }
 }
@@ -609,6 +610,11 @@ fn drill_setup(error: &drill::SetupError) -> ErrorClass {
         E::NoPart(_) | E::NoLostPart | E::NoRotations | E::TwoParts { .. } => Misuse,
         E::Application(_)
         | E::NotServing
+        | E::NodeDown(_)
+        | E::UnknownNode { .. }
+        | E::TooFewNodes { .. }
+        | E::NoMajority { .. }
+        | E::KeepsMajority { .. }
         | E::NeedsOwnCluster { .. }
         | E::Site { .. }
         | E::NotOnSite { .. }

@@ -30,6 +30,14 @@ pub struct AccessKey {
     secret_access_key: String,
 }
 
+/// An IAM user that the drill must delete from a running cluster.
+pub struct DrillUser {
+    /// The client that has created it.
+    pub iam: IamClient,
+    /// Its access key.
+    pub key: AccessKey,
+}
+
 /// An access key that the drill has deleted.
 pub struct RevokedAccessKey {
     /// The key.

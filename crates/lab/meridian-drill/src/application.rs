@@ -133,7 +133,7 @@ impl Application {
             let ran = run(command, &environment, &launcher, limit).await;
             ran.map_err(|why| SetupError::Application(format!("the setup {why}")))?;
         }
-        let roles = ProfileRoles::assume(plan, ground, &mut environment)
+        let roles = ProfileRoles::assume(plan, ground, observer, &mut environment)
             .await
             .map_err(SetupError::Application)?;
         // An SDK renews a profile's session in its default Region, which says nothing about the
@@ -377,12 +377,6 @@ impl Application {
         report.returned = self.returned.take();
         report.role_problem = self.roles.problem.take();
         report.has_no_probe = !self.plan.has_probe();
-        if !ground.is_temporary()
-            && let Err(error) = self.roles.clean_up().await
-        {
-            self.observer
-                .event(format!("warning: the drill's IAM user remains: {error}"));
-        }
         report
     }
 

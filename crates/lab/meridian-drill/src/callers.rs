@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::observer::Observer;
+use crate::{interrupt, observer::Observer};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(50);
@@ -95,7 +95,17 @@ impl Callers {
                 message,
             });
         };
+        // A signal between the request and its response would leave a key that nobody knows.
+        let deferral = match operation {
+            "CreateKey" | "ReplicateKey" => Some(interrupt::defer().await),
+            _ => None,
+        };
         let result = client.call(operation, body).await;
+        if let (Some(_), Ok(response)) = (deferral, &result)
+            && let Some(id) = text(response, "/KeyMetadata/KeyId")
+        {
+            self.observer.created_key(id);
+        }
         if let (Err(error), true) = (&result, self.counted) {
             self.observer
                 .failed_call(region, &format!("{operation} {}", error.code));

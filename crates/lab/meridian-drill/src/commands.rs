@@ -83,6 +83,7 @@ The same as `meridian drill run aws-outage`. For a program that ends, see `merid
 const RUN_EXAMPLES: &str = "Examples:
   meridian drill run leader-loss                       on a temporary cluster
   meridian drill run leader-loss --use-running         on the running local cluster
+  meridian drill run region-loss --use-running --dry-run   shows what it would change there
   meridian drill run our-drill.toml --rto 5s --rpo 0   fails if a target is missed
   meridian drill run primary-failover --part first=eu-west-1 --part second=us-east-1
   meridian drill run rolling-restart --quick --seed 7 --json

@@ -184,17 +184,6 @@ impl<'a> Context<'a> {
             Ground::Local(_) => parts::resolve(definition, &environment.cluster())?,
             Ground::Site(plan) => plan.parts().clone(),
         };
-        if let Some(step) = definition
-            .steps()
-            .find(|written| written.step.needs_own_cluster())
-            && !environment.is_temporary()
-        {
-            let needs_own = SetupError::NeedsOwnCluster {
-                number: step.number,
-                line: step.line,
-            };
-            return Err(needs_own.into());
-        }
         let leader = match &definition.load.led_by {
             Some(place) => parts::find(&parts, &environment.cluster(), place)?,
             None => regions.first().cloned().ok_or(SetupError::NoDataRegion)?,

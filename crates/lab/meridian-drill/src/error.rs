@@ -54,6 +54,9 @@ pub enum Error {
     /// `drill heal` has printed the reasons.
     #[error("not everything is healed; the undo is kept, so you can repeat `meridian drill heal`")]
     NotHealed,
+    /// The lines above it say what is left.
+    #[error("the drill could not undo all its changes to the running cluster; see above")]
+    NotRestored,
     /// An operator's command has outlived its drill and its time limit.
     #[error("a command of the drill is still running, and may yet stop a node; end it first")]
     CommandStillRunning,
@@ -83,7 +86,8 @@ pub enum SetupError {
     NoRotations,
     /// Disks and members of a cluster that others use are not touched.
     #[error(
-        "step {number} (line {line}) needs a cluster of the drill's own: leave --use-running out"
+        "step {number} (line {line}) can destroy data, so it needs a cluster of the drill's own: \
+         leave --use-running out"
     )]
     NeedsOwnCluster {
         /// The step, from 1.
@@ -115,6 +119,48 @@ pub enum SetupError {
          or `region status` shows why"
     )]
     NotServing,
+    /// The same on a running local cluster.
+    #[error("the drill cannot begin: {0} is not serving; `meridian local status` shows why")]
+    NodeDown(NodeKey),
+    /// A step names a node that the running cluster lacks.
+    #[error("line {line}: the cluster has no node {node}")]
+    UnknownNode {
+        /// Line of the definition, from 1.
+        line: usize,
+        /// The node.
+        node: String,
+    },
+    /// A step waits for an election that the running cluster cannot hold.
+    #[error(
+        "line {line} waits for a new leader of {region}, which needs 3 nodes and has {found}: \
+         leave --use-running out"
+    )]
+    TooFewNodes {
+        /// Line of the definition, from 1.
+        line: usize,
+        /// The Region.
+        region: String,
+        /// Its number of nodes.
+        found: usize,
+    },
+    /// A step needs a majority that two Regions do not have without one of them.
+    #[error(
+        "line {line} needs a majority while a Region is unreachable, so a third Region or a \
+         witness: leave --use-running out"
+    )]
+    NoMajority {
+        /// Line of the definition, from 1.
+        line: usize,
+    },
+    /// A step expects the refusal of a promotion that would succeed.
+    #[error(
+        "line {line} expects a promotion to lack a majority, which needs two Regions and no \
+         witness: leave --use-running out"
+    )]
+    KeepsMajority {
+        /// Line of the definition, from 1.
+        line: usize,
+    },
     /// There are only witnesses.
     #[error("the cluster has no data Region")]
     NoDataRegion,

@@ -1,10 +1,16 @@
-//! Finds the user's keys that a drill has left with another primary on a running local cluster,
-//! and the commands that move them back.
+//! Moves the user's keys back that a drill has promoted on a running local cluster.
 
 use futures::future::join_all;
 use kms_admin::{
-    admin_messages::{RegionRegistersRequest, RegisterView},
-    operator::Operator,
+    access::Access, admin_messages::RegisterView, confirm::ConfirmArgs, operator::Operator,
+};
+use kms_os::say_err;
+use kms_procedures::{
+    Remainder,
+    failback::Failback,
+    home_secrets::HomeSecrets,
+    promotion::{Promotion, PromotionScope},
+    registers,
 };
 use kms_types::{KeyId, KeyIdKind, Region};
 use meridian_local::{
@@ -14,21 +20,20 @@ use meridian_local::{
 use sha2::{Digest, Sha256};
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::time::{sleep, timeout};
 
-use crate::callers::Callers;
-
 /// Long enough for a Region that an interrupted drill has only just started.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The primary Region of each multi-Region key, by key id.
 type Primaries = BTreeMap<String, Region>;
 
-pub(crate) struct Failback {
+pub(crate) struct OriginalPrimaries {
     dir: DataDir,
     cluster: Arc<Cluster>,
     original: RefCell<Primaries>,
@@ -36,7 +41,7 @@ pub(crate) struct Failback {
     has_gap: Cell<bool>,
 }
 
-impl Failback {
+impl OriginalPrimaries {
     pub(crate) fn new(dir: DataDir, cluster: Arc<Cluster>) -> Self {
         Self {
             dir,
@@ -47,7 +52,7 @@ impl Failback {
     }
 
     /// Notes the primary of each key that was not seen before.
-    pub(crate) async fn note_primaries(&self) {
+    pub(crate) async fn note(&self) {
         let (primaries, is_complete) = self.primaries(Instant::now()).await;
         self.has_gap.set(self.has_gap.get() || !is_complete);
         for (key, primary) in primaries {
@@ -55,21 +60,72 @@ impl Failback {
         }
     }
 
-    /// Returns the lines to print; none if every key is where it was.
-    pub(crate) async fn advice(&self) -> Vec<String> {
+    /// Moves the keys back, apart from the drill's own. Returns the lines that say what is left.
+    pub(crate) async fn restore(&self, access: &Access, own: &BTreeSet<String>) -> Vec<String> {
+        let mut original = self.original.take();
+        original.retain(|key, _| !own.contains(key));
+        let mut lines = Vec::new();
+        for region in self.cluster.data_regions() {
+            let to = &region.name;
+            // What the user had promoted before the drill stays where it is.
+            let others = original.iter().filter(|(_, primary)| *primary != to);
+            let failback = Failback {
+                access,
+                to,
+                except: &others.map(|(key, _)| key).chain(own).cloned().collect(),
+                wait: CATCH_UP_TIMEOUT,
+                accepts_iam_loss: false,
+                // A local cluster has its recovery key.
+                secrets: &HomeSecrets::None,
+            };
+            // The registers show below which keys have not moved.
+            let report = failback.run().await.unwrap_or_default();
+            if !report.returned.is_empty() {
+                say_err!("Failed back to {to}.");
+                let remainders = report.remainders.iter();
+                let open = remainders.filter(|it| !matches!(it, Remainder::KeysSkipped(_)));
+                lines.extend(open.map(|remainder| format!("In {to}: {remainder}")));
+            }
+        }
+        // A command may have moved keys by UpdatePrimaryRegion, which a failback does not undo.
+        for (key, before, _) in self.moved(&original).await {
+            let Ok(key) = key.parse() else { continue };
+            let promotion = Promotion {
+                access,
+                scope: PromotionScope::Key(key),
+                candidate: Some(before.clone()),
+                is_unsafe: false,
+                accepts_iam_loss: false,
+                confirm: &ConfirmArgs::typed(""),
+                secrets: &HomeSecrets::None,
+            };
+            // Thousands of keys must not each wait for a Region that is down.
+            if promotion.run().await.is_err() {
+                break;
+            }
+        }
+        lines.extend(self.advice(&original).await);
+        lines
+    }
+
+    /// Returns each key that has another primary, with the former and the present one.
+    async fn moved<'a>(&self, original: &'a Primaries) -> Vec<(String, &'a Region, Region)> {
         let (primaries, is_complete) = self.primaries(Instant::now() + QUERY_TIMEOUT).await;
-        let regions = Vec::from_iter(self.cluster.data_regions().map(|it| it.name.clone()));
-        let callers = Callers::new(&self.cluster.endpoint(), &regions, Arc::default());
+        self.has_gap.set(self.has_gap.get() || !is_complete);
+        let moved = primaries.into_iter().filter_map(|(key, now)| {
+            let before = original.get(&key).filter(|before| **before != now)?;
+            Some((key, before, now))
+        });
+        moved.collect()
+    }
+
+    async fn advice(&self, original: &Primaries) -> Vec<String> {
         let dir = self.dir.root().to_string_lossy();
         let identity_key = identity_key(&self.cluster);
         let mut lines = Vec::new();
-        for (key, before) in self.original.take() {
-            let Some(now) = primaries.get(&key).filter(|now| **now != before) else {
-                continue;
-            };
+        for (key, before, now) in self.moved(original).await {
             let what = match Some(&key) == identity_key.as_ref() {
                 true => "the identity home",
-                false if is_drill_key(&callers, &regions, &key).await => continue,
                 false => "primary",
             };
             // Unlike UpdatePrimaryRegion, this reaches the identity key and every account's keys.
@@ -84,7 +140,7 @@ impl Failback {
                 "\nThe drill left another Region promoted. To fail back, run:".into(),
             );
         }
-        if !is_complete || self.has_gap.get() {
+        if self.has_gap.get() {
             lines.push(
                 "Could not check every Region for promoted keys; see `meridian region registers`."
                     .into(),
@@ -113,20 +169,10 @@ impl Failback {
 
     async fn registers(&self, region: &RegionPlan) -> Option<Vec<RegisterView>> {
         let operator = Operator::of_cluster(&self.dir).ok()?;
-        let mut leader = operator.connect_leader(region).await.ok()?;
-        let mut all: Vec<RegisterView> = Vec::new();
-        loop {
-            let request = RegionRegistersRequest {
-                after: all.last().map(|it| it.key.clone()).unwrap_or_default(),
-                most: u32::MAX,
-                key: String::new(),
-            };
-            let page = leader.region_registers(request).await.ok()?;
-            all.extend(page.registers);
-            if !page.more {
-                return Some(all);
-            }
-        }
+        let leader = operator.connect_leader(region).await.ok()?;
+        let mut all = Vec::new();
+        let read = registers::for_each(leader, None, |register, _| all.push(register.clone()));
+        read.await.ok().map(|()| all)
     }
 }
 
@@ -143,18 +189,6 @@ fn newest(mut registers: Vec<RegisterView>) -> Primaries {
     });
     let primary = |it: RegisterView| Some((it.key, it.primary.parse().ok()?));
     registers.into_iter().filter_map(primary).collect()
-}
-
-/// Goes by the description, to recognize the keys of earlier drills too.
-async fn is_drill_key(callers: &Callers, regions: &[Region], key: &str) -> bool {
-    // A replica starts without a description, so any Region may be the one that has it.
-    let describe = |region| callers.describe_key(region, key);
-    let responses = join_all(regions.iter().map(describe)).await;
-    responses
-        .iter()
-        .flatten()
-        .filter_map(|key| key.description.as_deref())
-        .any(|it| it == "drill" || it.starts_with("drill change "))
 }
 
 /// As `kms_state::iam::identity_key_id`: no API returns the id, and a drill links no node's code.

@@ -17,6 +17,7 @@ use std::{
 };
 
 use crate::{
+    access_key::DrillUser,
     recovery::Successes,
     requests::{self, ClientRequest, RequestKind},
     stalls::{Overrun, Stall, StallMonitor},
@@ -69,6 +70,15 @@ pub struct Counts {
     pub errors: BTreeMap<String, u64>,
 }
 
+/// What a drill has created, and must remove from a running cluster.
+#[derive(Default)]
+pub struct CreatedResources {
+    /// The ids of its keys, including those that the load does not use.
+    pub keys: BTreeSet<String>,
+    /// Its IAM users.
+    pub users: Vec<Arc<DrillUser>>,
+}
+
 #[derive(Default)]
 struct Seen {
     events: Vec<Event>,
@@ -79,6 +89,7 @@ struct Seen {
     /// Nodes that are ready, and all nodes.
     probed: BTreeMap<Region, (usize, usize)>,
     violations: Vec<String>,
+    created: CreatedResources,
     /// Regions on an earlier state of their disks: what they say proves nothing.
     stale: BTreeSet<Region>,
     /// When each Region last stopped being stale.
@@ -355,6 +366,23 @@ impl Observer {
     /// Every violation so far.
     pub fn violations(&self) -> Vec<String> {
         self.seen.lock().violations.clone()
+    }
+
+    /// Notes a key that one of the drill's clients has created.
+    pub fn created_key(&self, id: &str) {
+        self.seen.lock().created.keys.insert(id.to_owned());
+    }
+
+    /// Notes an IAM user that the drill has created.
+    pub fn created_user(&self, user: Arc<DrillUser>) {
+        self.seen.lock().created.users.push(user);
+    }
+
+    /// Moves what the drill has created to `all`.
+    pub fn move_created(&self, all: &mut CreatedResources) {
+        let created = &mut self.seen.lock().created;
+        all.keys.append(&mut created.keys);
+        all.users.append(&mut created.users);
     }
 
     /// Every ciphertext so far.

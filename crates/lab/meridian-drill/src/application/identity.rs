@@ -5,12 +5,17 @@ use kms_os::error::explain;
 use meridian_local::key_use::CallerId;
 use meridian_runner::{Environment, profiles, split};
 use serde::Serialize;
-use std::collections::{BTreeSet, HashSet};
+use std::{
+    collections::{BTreeSet, HashSet},
+    sync::Arc,
+};
 
 use crate::{
-    access_key::{AccessKey, IamClient},
+    access_key::{DrillUser, IamClient},
     definition::ApplicationPlan,
     ground::Ground,
+    interrupt,
+    observer::Observer,
 };
 
 /// A probe command may begin a new session each time.
@@ -62,7 +67,7 @@ pub(super) struct ProfileRoles {
     /// Why a profile has the cluster's identity instead of its role.
     pub(super) problem: Option<String>,
     /// As on AWS, the root cannot assume a role, so a user of the drill does.
-    source: Option<(IamClient, AccessKey)>,
+    source: Option<Arc<DrillUser>>,
 }
 
 impl ProfileRoles {
@@ -71,6 +76,7 @@ impl ProfileRoles {
     pub(super) async fn assume(
         plan: &ApplicationPlan,
         ground: &Ground,
+        observer: &Observer,
         environment: &mut Environment,
     ) -> Result<Self, String> {
         let cluster = ground.cluster();
@@ -110,7 +116,13 @@ impl ProfileRoles {
         if found.is_empty() {
             return Ok(roles);
         }
+        // A signal before the user is noted would leave it behind.
+        let deferral = interrupt::defer().await;
         let key = iam.create_user("sts:AssumeRole").await.map_err(failed)?;
+        let user = Arc::new(DrillUser { iam, key });
+        observer.created_user(user.clone());
+        drop(deferral);
+        let key = &user.key;
         environment.hide(key.credentials().1);
         for (profile, role) in found {
             if let Err(error) = key.assume(&endpoint, &home.name, &role).await {
@@ -127,21 +139,13 @@ impl ProfileRoles {
                 environment.set("AWS_PROFILE", &profile);
             }
         }
-        roles.source = Some((iam, key));
+        roles.source = Some(user);
         Ok(roles)
     }
 
     /// Returns the id of the access key with which the profiles assume their roles.
     pub(super) fn source_key(&self) -> Option<String> {
-        Some(self.source.as_ref()?.1.credentials().0.to_owned())
-    }
-
-    /// Deletes the drill's user.
-    pub(super) async fn clean_up(&self) -> Result<(), CallFailure> {
-        match &self.source {
-            Some((iam, key)) => iam.delete_user(key).await,
-            None => Ok(()),
-        }
+        Some(self.source.as_ref()?.key.credentials().0.to_owned())
     }
 }
 

@@ -28,21 +28,23 @@ pub(super) struct RunFlags {
     /// The Region that takes over, in a drill that promotes one [default: as the definition says].
     #[arg(long, value_name = "REGION")]
     promote: Option<Region>,
-    /// Use the running local cluster in --data-dir instead of a temporary one.
-    #[arg(long)]
+    /// Use the running local cluster in --data-dir instead of a temporary one. The drill first says
+    /// what it will change, and undoes that afterwards.
+    #[arg(long, group = "existing_cluster")]
     #[arg(conflicts_with = "EmulatorArgs")]
     pub(super) use_running: bool,
     /// Run on a live deployment. This file has its addresses and the actions that the drill may
     /// take. See docs/test/drills.md.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["use_running", "fresh", "EmulatorArgs"])]
+    #[arg(long, value_name = "FILE", group = "existing_cluster")]
+    #[arg(conflicts_with_all = ["use_running", "fresh", "EmulatorArgs"])]
     pub(super) on: Option<PathBuf>,
     #[command(flatten)]
     pub(super) services: meridian_local::emulator::EmulatorArgs,
     /// Let the `run` steps of the definition execute their commands, with your permissions.
     #[arg(long)]
     allow_commands: bool,
-    /// With --on: show every step and command, and do nothing.
-    #[arg(long, requires = "on")]
+    /// With --on or --use-running: show what the drill would do, and do nothing.
+    #[arg(long, requires = "existing_cluster")]
     pub(super) dry_run: bool,
     #[command(flatten)]
     pub(super) confirm: ConfirmArgs,
@@ -261,6 +263,7 @@ impl RunFlags {
             definition.application.region = self.lost.clone();
         }
         let fault_ends = definition.steps().filter(|it| it.step.ends_fault()).count() as u64;
+        let has_runbook = definition.steps().any(|it| matches!(it.step, Step::Run(_)));
         let plan = &definition.application;
         let targets = &mut definition.targets;
         plan.check()?;
@@ -289,6 +292,13 @@ impl RunFlags {
         if needs_application.contains(&true) && !plan.exists() {
             return Err(
                 "its targets and stop conditions need --probe, --probe-command or `-- COMMAND`"
+                    .to_owned(),
+            );
+        }
+        if definition.aws_rules && !plan.exists() && !has_runbook {
+            // Only Meridian's own clients would be tested, which says nothing about AWS.
+            return Err(
+                "AWS's rules need --probe, --probe-command, `-- COMMAND` or a `run` step"
                     .to_owned(),
             );
         }

@@ -3,7 +3,7 @@
 use clap::error::ErrorKind;
 use kms_admin::confirm::Cost;
 use kms_client::AwsEnvironment;
-use kms_os::{say, system::OsEntropy, verdict::CheckError};
+use kms_os::{say, say::answer, say_err, system::OsEntropy, verdict::CheckError};
 use meridian_apptest::FileView;
 use meridian_local::{
     control,
@@ -11,10 +11,12 @@ use meridian_local::{
     error::io_error,
     layout::{Cluster, DataDir},
     links::Carriage,
+    node_key::NodeKey,
     spec::{ClusterSpec, NODES},
 };
 use meridian_report::{Verdict, remove_reports};
 use meridian_runner::split;
+use serde_json::json;
 use std::{
     cell::OnceCell,
     fs,
@@ -28,13 +30,13 @@ use tokio_util::sync::CancellationToken;
 use super::{again::again, flags::RunFlags, heal::warn_if_abandoned, programs::check_programs};
 use crate::{
     built_in,
+    cleanup::Cleanup,
     conditions::Run,
     definition::{Definition, Step},
     engine,
     error::{Error, SetupError},
-    failback::Failback,
     ground::{Ground, LocalGround},
-    history, html,
+    history, html, impact,
     interrupt::interrupts,
     junit,
     observer::Observer,
@@ -93,6 +95,18 @@ pub(super) async fn run(
         plan.site().open_undo().await?;
         confirmed = Some(Arc::new(plan));
     }
+    if args.use_running {
+        let changes = check_running(&definition, args).await?;
+        let list = format!(
+            "The drill changes the running cluster:\n* {}",
+            changes.join("\n* ")
+        );
+        if args.dry_run {
+            answer(args.json, &json!({ "changes": changes }), || say!("{list}"));
+            return Ok(());
+        }
+        say_err!("{list}");
+    }
     let store = RunDir::create(&args.store, &definition.name)?.copying_to(args.report_dir.clone());
     let interrupt = interrupts()?;
     let runner = Runner {
@@ -107,8 +121,31 @@ pub(super) async fn run(
         Some(times) => runner.series(&store, times).await,
         None => runner.once(&store).await,
     };
-    runner.report_leftovers(ended.is_ok()).await;
-    ended
+    let cleaned = runner.clean_up(ended.is_ok()).await;
+    if let (Err(_), Err(error)) = (&ended, &cleaned) {
+        say_err!("warning: {}", error.explain());
+    }
+    ended.and(cleaned)
+}
+
+/// Returns what the drill would change on the running cluster, or why it cannot run there.
+async fn check_running(definition: &Definition, args: &RunFlags) -> Result<Vec<String>, Error> {
+    let environment = running_cluster(args)?;
+    let changes = impact::changes(definition, &environment.cluster(), args.repeat.unwrap_or(1))?;
+    // What is down before the first fault would be taken for a finding.
+    let report = control::report(&environment.dir).await?;
+    match report.nodes().find(|(_, node)| !node.ready) {
+        Some((region, node)) => {
+            Err(SetupError::NodeDown(NodeKey::new(&region.name, node.id)).into())
+        }
+        None => Ok(changes),
+    }
+}
+
+fn running_cluster(args: &RunFlags) -> Result<Environment, Error> {
+    let dir = args.data_dir.as_deref();
+    let dir = DataDir::new(dir.unwrap_or(Path::new(".meridian/local")))?;
+    Ok(Environment::running(dir)?)
 }
 
 struct Runner<'a> {
@@ -118,7 +155,7 @@ struct Runner<'a> {
     /// Set for a drill on a deployment.
     plan: Option<Arc<Plan>>,
     /// Set for a drill on a running local cluster.
-    running: OnceCell<(UndoDir, Failback)>,
+    running: OnceCell<(UndoDir, Cleanup)>,
     interrupt: &'a CancellationToken,
 }
 
@@ -191,7 +228,7 @@ impl Runner<'_> {
                 }
                 Err(failure) => self.not_begun(seed, &observer, &run, failure)?,
             };
-            kms_os::say_err!(
+            say_err!(
                 "run {} of {times}: {} {}",
                 number + 1,
                 report.word(),
@@ -222,37 +259,46 @@ impl Runner<'_> {
         ended
     }
 
-    /// Says what remains to be done on a cluster that outlives the drill.
-    async fn report_leftovers(self, has_passed: bool) {
-        let mut undo = None;
-        if let Some(plan) = &self.plan {
-            undo = plan.site().close_undo().await;
-        }
-        if let Some((dir, failback)) = self.running.into_inner() {
-            for line in failback.advice().await {
-                match self.args.json {
-                    true => kms_os::say_err!("{line}"),
-                    false => say!("{line}"),
-                }
-            }
-            match has_passed {
-                // Any fault that remains is somebody else's.
-                true => dir.remove(),
-                false => undo = Some(dir.path),
-            }
-        }
-        if let Some(path) = undo {
+    /// Restores a cluster that outlives the drill, and says what remains to be done there.
+    async fn clean_up(self, has_passed: bool) -> Result<(), Error> {
+        if let Some(plan) = &self.plan
+            && let Some(path) = plan.site().close_undo().await
+        {
             warn_if_abandoned(&path).await;
+        }
+        let Some((dir, cleanup)) = self.running.into_inner() else {
+            return Ok(());
+        };
+        let remaining = cleanup.restore_resources().await;
+        for line in remaining.iter().flatten() {
+            match self.args.json {
+                true => say_err!("{line}"),
+                false => say!("{line}"),
+            }
+        }
+        let path = dir.path.clone();
+        if has_passed {
+            // Any fault that remains is somebody else's.
+            dir.remove();
+        }
+        drop(dir);
+        // Before the user's faults return, which it would take for the drill's.
+        warn_if_abandoned(&path).await;
+        cleanup.restore_faults().await?;
+        match remaining?.is_empty() {
+            true => Ok(()),
+            false => Err(Error::NotRestored),
         }
     }
 
     /// The application's setup may create keys, which a promotion moves as well.
     async fn note_new_keys(&self, observer: &Observer) -> ! {
-        if let Some((_, failback)) = self.running.get()
+        if let Some((_, cleanup)) = self.running.get()
+            && let Some(primaries) = &cleanup.primaries
             && self.definition.application.exists()
         {
             observer.first_step().await;
-            failback.note_primaries().await;
+            primaries.note().await;
         }
         std::future::pending().await
     }
@@ -293,10 +339,8 @@ impl Runner<'_> {
                 report_dir: self.args.report_dir.clone(),
             }))
         };
-        let dir = self.args.data_dir.clone();
         if self.args.use_running {
-            let dir = DataDir::new(&dir.unwrap_or_else(|| ".meridian/local".into()))?;
-            let environment = Environment::running(dir)?;
+            let environment = running_cluster(self.args)?;
             observer.event(format!(
                 "using the cluster in `{}`",
                 environment.dir.root().display()
@@ -305,18 +349,21 @@ impl Runner<'_> {
             for fault in report.faults() {
                 observer.event(format!("active before the drill: {fault}"));
             }
-            // What is down before the first fault would be taken for a finding.
-            if !report.serves() {
-                return Err(SetupError::NotServing.into());
-            }
-            let undo = LocalUndo::of(&environment.dir, report.pid).await?;
-            let undo = UndoDir::create(&Undo::Local(undo))?;
-            let failback = Failback::new(environment.dir.clone(), environment.cluster());
-            failback.note_primaries().await;
-            self.running.get_or_init(|| (undo, failback));
+            let undo = Undo::Local(LocalUndo::of(&environment.dir, report.pid).await?);
+            let may_move_keys = impact::may_move_keys(self.definition);
+            let cleanup = Cleanup::new(
+                &environment.dir,
+                environment.cluster(),
+                report,
+                may_move_keys,
+            )
+            .await?;
+            let undo = UndoDir::create(&undo)?;
+            self.running.get_or_init(|| (undo, cleanup));
             return Ok(local(environment, None));
         }
         // A cluster of its own: as the flags say, then the definition, then the default.
+        let dir = self.args.data_dir.clone();
         let dir = dir.filter(|dir| !self.args.fresh && !is_selected_cluster(dir));
         let dir = DataDir::new(&dir.unwrap_or_else(|| store.path().join("cluster")))?;
         let flags = &self.args.shape;
@@ -398,6 +445,9 @@ impl Runner<'_> {
             ended = engine::run(self.definition, &run, environment, observer, self.interrupt) => ended,
             never = self.note_new_keys(observer) => match never {},
         };
+        if let Some((_, cleanup)) = self.running.get() {
+            observer.move_created(&mut cleanup.created.borrow_mut());
+        }
         match ended {
             Ok(report) => {
                 self.write(store, &report)?;

@@ -366,8 +366,8 @@ fn yes() -> bool {
 }
 
 impl Step {
-    /// The Regions that the step names.
-    pub fn places(&self) -> Vec<&Place> {
+    /// The nodes that the step names.
+    pub fn aims(&self) -> Vec<&Aim> {
         match self {
             Self::Kill(aim)
             | Self::Stop(aim)
@@ -383,7 +383,19 @@ impl Step {
             | Self::Skew(SkewClock { of: aim, .. })
             | Self::Probe(Probe { at: aim, .. })
             | Self::StealNode(aim)
-            | Self::ReplaceNode(aim) => vec![&aim.place],
+            | Self::ReplaceNode(aim) => vec![aim],
+            Self::Partition(Partition { between, .. })
+            | Self::Delay(Delay { between, .. })
+            | Self::Loss(Loss { between, .. })
+            | Self::Rate(Rate { between, .. })
+            | Self::SlowReplication(SlowReplication { between, .. }) => between.iter().collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// The Regions that the step names.
+    pub fn places(&self) -> Vec<&Place> {
+        match self {
             Self::TransferLeader(place) | Self::Snapshot(place) | Self::Restore(place) => {
                 vec![place]
             }
@@ -397,13 +409,6 @@ impl Step {
             Self::EventualConsistency(options) => options.regions.iter().collect(),
             Self::JumpClocks(JumpClocks { of, .. }) => vec![of],
             Self::Replicate(Replicate { to, .. }) => vec![to],
-            Self::Partition(Partition { between, .. })
-            | Self::Delay(Delay { between, .. })
-            | Self::Loss(Loss { between, .. })
-            | Self::Rate(Rate { between, .. })
-            | Self::SlowReplication(SlowReplication { between, .. }) => {
-                between.iter().map(|aim| &aim.place).collect()
-            }
             Self::Latency(latencies) => latencies.places(),
             Self::Heal(places) => places.iter().collect(),
             Self::Promote(Promote { from, to, .. })
@@ -416,19 +421,12 @@ impl Step {
             }
             Self::TryChange(Try { region }) => vec![region],
             Self::WaitUntil(wait) => wait.region.iter().collect(),
-            Self::Hold(_)
-            | Self::HealStep(_)
-            | Self::Run(_)
-            | Self::RestartApp(_)
-            | Self::Check(_)
-            | Self::AdvanceClock(_)
-            | Self::RevokeAccess(_)
-            | Self::RotateUnderFaults(_) => Vec::new(),
+            _ => self.aims().into_iter().map(|aim| &aim.place).collect(),
         }
     }
 
-    /// True if the step changes what a cluster consists of or what is on its disks: only with a
-    /// cluster of the drill's own.
+    /// True if the step changes a cluster's members, disks or time for good: only with a cluster of
+    /// the drill's own.
     pub fn needs_own_cluster(&self) -> bool {
         matches!(
             self,
@@ -438,6 +436,7 @@ impl Step {
                 | Self::Restore(_)
                 | Self::Rebuild(_)
                 | Self::LoseAndRestore(_)
+                | Self::AdvanceClock(_)
         )
     }
 
