@@ -203,3 +203,11 @@ def test_keys_in_use_are_kept_and_an_incomplete_failback_fails(user: User, tmp_p
     gateway(cluster, HOME).cancel_key_deletion(KeyId=pinned)
     meridian(*command.partition("#")[0].split()[1:])
     wait_primary(gateway(cluster, OTHER), pinned, HOME)
+
+
+def test_a_promotion_that_would_begin_a_deletion_is_refused(user: User) -> None:
+    key = multi_region_key(user.cluster, HOME, OTHER)
+    gateway(user.cluster, HOME).schedule_key_deletion(KeyId=key)
+    done = user.drill("region-loss", "--dry-run")
+    gateway(user.cluster, HOME).cancel_key_deletion(KeyId=key)
+    assert done.returncode == 1 and key in done.stderr

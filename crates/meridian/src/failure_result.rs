@@ -611,6 +611,7 @@ fn drill_setup(error: &drill::SetupError) -> ErrorClass {
         E::Application(_)
         | E::NotServing
         | E::NodeDown(_)
+        | E::CannotDemote { .. }
         | E::UnknownNode { .. }
         | E::TooFewNodes { .. }
         | E::NoMajority { .. }

@@ -106,6 +106,13 @@ impl Callers {
         {
             self.observer.created_key(id);
         }
+        if operation == "CreateKey"
+            && result
+                .as_ref()
+                .is_err_and(|error| !(400..500).contains(&error.status))
+        {
+            self.observer.unconfirmed_key(region);
+        }
         if let (Err(error), true) = (&result, self.counted) {
             self.observer
                 .failed_call(region, &format!("{operation} {}", error.code));

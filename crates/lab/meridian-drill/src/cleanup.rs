@@ -8,6 +8,7 @@ use kms_procedures::eviction::Eviction;
 use kms_types::Region;
 use meridian_local::{
     control,
+    environment::Environment,
     fault::{Fault, FaultRecord},
     faults,
     layout::{Cluster, DataDir},
@@ -27,8 +28,10 @@ use tokio::time::sleep;
 
 use crate::{
     callers::{Callers, text},
+    definition::Definition,
     error::Error,
     failback::OriginalPrimaries,
+    impact,
     observer::CreatedResources,
     wording::counted,
 };
@@ -48,6 +51,7 @@ pub(crate) struct Cleanup {
     dir: DataDir,
     cluster: Arc<Cluster>,
     began_ms: u64,
+    earlier_successes: u64,
     /// A `heal` step ends the user's faults too, and a fault of the drill may replace one.
     faults: Vec<FaultRecord>,
     links: Vec<LinkReport>,
@@ -55,19 +59,22 @@ pub(crate) struct Cleanup {
 
 impl Cleanup {
     pub(crate) async fn new(
-        dir: &DataDir,
-        cluster: Arc<Cluster>,
+        environment: &Environment,
         report: Report,
-        may_move_keys: bool,
+        definition: &Definition,
     ) -> Result<Self, Error> {
-        let primaries = may_move_keys.then(|| OriginalPrimaries::new(dir.clone(), cluster.clone()));
+        let dir = &environment.dir;
+        let cluster = environment.cluster();
+        let has_commands = impact::has_commands(definition);
+        let primaries = impact::may_move_keys(definition)
+            .then(|| OriginalPrimaries::new(dir.clone(), cluster.clone(), has_commands));
         if let Some(primaries) = &primaries {
             primaries.note().await;
         }
         let mut faults = faults::list(dir).await?;
         faults.retain(|record| match &record.fault {
             Fault::Call(call) if call.times.or(call.for_ms).is_some() => false,
-            _ => record.active,
+            _ => record.active && impact::may_end_faults(definition),
         });
         Ok(Self {
             primaries,
@@ -75,6 +82,7 @@ impl Cleanup {
             dir: dir.clone(),
             cluster,
             began_ms: now().as_millis(),
+            earlier_successes: successes(&report),
             faults,
             links: report.links,
         })
@@ -90,6 +98,7 @@ impl Cleanup {
         let CreatedResources {
             keys: own_keys,
             users,
+            unconfirmed,
         } = self.created.take();
         let mut remaining = match &self.primaries {
             Some(primaries) => primaries.restore(&access, &own_keys).await,
@@ -109,10 +118,17 @@ impl Cleanup {
                 ));
             }
         }
+        for region in unconfirmed {
+            say_err!(
+                "A CreateKey in {region} had no clear result, so an unused drill key may remain there."
+            );
+        }
+        let succeeded =
+            successes(&control::report(&self.dir).await?).saturating_sub(self.earlier_successes);
         let calls = control::calls(&self.dir, 0).await?;
         let retirements = own_keys.iter().map(async |key| {
             let deadline = Instant::now() + DELETION_TIMEOUT;
-            while !may_protect_data(key, &calls, self.began_ms) {
+            while !may_protect_data(key, &calls, self.began_ms, succeeded) {
                 match self.retire(&access, key).await {
                     Err(_) if Instant::now() < deadline => sleep(POLL).await,
                     result => return result,
@@ -237,17 +253,25 @@ fn names_only(alarm: &str, keys: &BTreeSet<String>) -> bool {
     subjects.is_some_and(|list| list.split(", ").all(|subject| keys.contains(subject)))
 }
 
-/// `calls` are the newest requests of clients other than the drill. Its aliases contain the key id.
-fn may_protect_data(key: &str, calls: &[SeenCall], began_ms: u64) -> bool {
+fn successes(report: &Report) -> u64 {
+    report.clients.iter().map(|tally| tally.succeeded).sum()
+}
+
+/// `calls` are the newest requests of clients other than the drill, of which `succeeded` have since
+/// `began_ms`. The drill's own aliases contain the key id.
+fn may_protect_data(key: &str, calls: &[SeenCall], began_ms: u64, succeeded: u64) -> bool {
     let recent = calls.iter().filter(|call| call.time_ms >= began_ms);
-    let has_gap = recent.clone().count() >= MAX_CALLS;
+    // The list is bounded, and users can clear it.
+    let listed = recent.clone().filter(|call| call.status == Some(200));
+    let has_gap = recent.clone().count() >= MAX_CALLS || (listed.count() as u64) < succeeded;
     let mut unrefused = recent.filter(|call| !matches!(call.status, Some(400..500)));
     has_gap
         || unrefused.any(|call| match call.operation.as_str() {
             // The gateway does not note the destination key.
             "ReEncrypt" => true,
             name => {
-                (name == "Encrypt" || name == "CreateGrant" || name.starts_with("GenerateDataKey"))
+                (["Encrypt", "CreateGrant", "CreateAlias", "UpdateAlias"].contains(&name)
+                    || name.starts_with("GenerateDataKey"))
                     && call.key.as_ref().is_some_and(|named| named.contains(key))
             }
         })
@@ -282,12 +306,19 @@ mod tests {
             duration_ms: None,
         };
         let unrelated = call("Encrypt", "other", Some(200), 10);
+        assert!(may_protect_data(
+            "mrk-1",
+            std::slice::from_ref(&unrelated),
+            10,
+            2
+        ));
         for (calls, expected) in [
             (vec![call("Encrypt", "mrk-1", Some(200), 10)], true),
             (
                 vec![call("GenerateDataKey", "alias/drill/mrk-1/2", None, 10)],
                 true,
             ),
+            (vec![call("CreateAlias", "mrk-1", Some(200), 10)], true),
             (vec![call("ReEncrypt", "", Some(200), 10)], true),
             (vec![call("ReEncrypt", "", Some(200), 9)], false),
             (vec![call("Encrypt", "mrk-1", Some(400), 10)], false),
@@ -296,7 +327,7 @@ mod tests {
             (vec![unrelated; MAX_CALLS], true),
         ] {
             assert_eq!(
-                may_protect_data("mrk-1", &calls, 10),
+                may_protect_data("mrk-1", &calls, 10, 0),
                 expected,
                 "{:?}",
                 calls[0]

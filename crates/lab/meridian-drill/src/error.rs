@@ -122,6 +122,14 @@ pub enum SetupError {
     /// The same on a running local cluster.
     #[error("the drill cannot begin: {0} is not serving; `meridian local status` shows why")]
     NodeDown(NodeKey),
+    /// A promotion could not be undone.
+    #[error("the drill must not promote another Region in place of {region}: {why}")]
+    CannotDemote {
+        /// The Region that would lose its primaries.
+        region: Region,
+        /// The reason.
+        why: String,
+    },
     /// A step names a node that the running cluster lacks.
     #[error("line {line}: the cluster has no node {node}")]
     UnknownNode {

@@ -2,8 +2,12 @@
 
 use futures::future::join_all;
 use kms_admin::{
-    access::Access, admin_messages::RegisterView, confirm::ConfirmArgs, operator::Operator,
+    access::Access,
+    admin_messages::{FailoverFactsRequest, RegisterView},
+    confirm::ConfirmArgs,
+    operator::Operator,
 };
+use kms_failover::risk::facts::{KEYS_PER_PAGE, RegionFacts};
 use kms_os::say_err;
 use kms_procedures::{
     Remainder,
@@ -36,16 +40,19 @@ type Primaries = BTreeMap<String, Region>;
 pub(crate) struct OriginalPrimaries {
     dir: DataDir,
     cluster: Arc<Cluster>,
+    /// Without commands, only the user can have called UpdatePrimaryRegion.
+    has_commands: bool,
     original: RefCell<Primaries>,
     /// Whether a Region did not respond when those were noted.
     has_gap: Cell<bool>,
 }
 
 impl OriginalPrimaries {
-    pub(crate) fn new(dir: DataDir, cluster: Arc<Cluster>) -> Self {
+    pub(crate) fn new(dir: DataDir, cluster: Arc<Cluster>, has_commands: bool) -> Self {
         Self {
             dir,
             cluster,
+            has_commands,
             original: RefCell::default(),
             has_gap: Cell::default(),
         }
@@ -89,7 +96,9 @@ impl OriginalPrimaries {
         }
         // A command may have moved keys by UpdatePrimaryRegion, which a failback does not undo.
         for (key, before, _) in self.moved(&original).await {
-            let Ok(key) = key.parse() else { continue };
+            let Some(key) = key.parse().ok().filter(|_| self.has_commands) else {
+                continue;
+            };
             let promotion = Promotion {
                 access,
                 scope: PromotionScope::Key(key),
@@ -103,6 +112,7 @@ impl OriginalPrimaries {
             if promotion.run().await.is_err() {
                 break;
             }
+            say_err!("Moved {key} back to {before}.");
         }
         lines.extend(self.advice(&original).await);
         lines
@@ -137,7 +147,8 @@ impl OriginalPrimaries {
         if !lines.is_empty() {
             lines.insert(
                 0,
-                "\nThe drill left another Region promoted. To fail back, run:".into(),
+                "\nThese keys have another primary than before the drill. To move them back, run:"
+                    .into(),
             );
         }
         if self.has_gap.get() {
@@ -173,6 +184,26 @@ impl OriginalPrimaries {
         let mut all = Vec::new();
         let read = registers::for_each(leader, None, |register, _| all.push(register.clone()));
         read.await.ok().map(|()| all)
+    }
+}
+
+/// Returns a key whose deletion would begin, in this Region, if another one became its primary.
+pub(crate) async fn key_at_risk(
+    access: &Access,
+    region: &Region,
+) -> Result<Option<KeyId>, Box<dyn std::error::Error>> {
+    let mut leader = access.leader(Some(region)).await?;
+    let mut after = None;
+    loop {
+        let reply = leader
+            .failover_facts(FailoverFactsRequest { after })
+            .await?;
+        let page = RegionFacts::decode(&reply.facts)?;
+        let found = page.waiting_for_replicas(region);
+        if found.is_some() || page.keys.len() < KEYS_PER_PAGE {
+            return Ok(found);
+        }
+        after = page.keys.keys().next_back().map(ToString::to_string);
     }
 }
 

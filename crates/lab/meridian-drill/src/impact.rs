@@ -52,9 +52,28 @@ pub(crate) fn changes(
 
 /// Returns `false` if only the user can have moved one of their keys during the drill.
 pub(crate) fn may_move_keys(definition: &Definition) -> bool {
+    has_commands(definition) || demoted(definition).next().is_some()
+}
+
+/// Returns `false` if only the user can have ended one of their faults during the drill.
+pub(crate) fn may_end_faults(definition: &Definition) -> bool {
     let mut steps = definition.steps();
+    has_commands(definition) || steps.any(|it| it.step.ends_fault() || is_disturbance(it.step))
+}
+
+pub(crate) fn has_commands(definition: &Definition) -> bool {
     definition.application.commands().next().is_some()
-        || steps.any(|written| matches!(written.step, Step::Promote(_) | Step::Run(_)))
+        || definition
+            .steps()
+            .any(|written| matches!(written.step, Step::Run(_)))
+}
+
+/// Returns the Regions whose primaries the drill's promotions move.
+pub(crate) fn demoted(definition: &Definition) -> impl Iterator<Item = &Place> {
+    definition.steps().filter_map(|written| match written.step {
+        Step::Promote(promote) => Some(&promote.from),
+        _ => None,
+    })
 }
 
 fn check_step(

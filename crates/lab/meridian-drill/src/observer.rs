@@ -75,6 +75,8 @@ pub struct Counts {
 pub struct CreatedResources {
     /// The ids of its keys, including those that the load does not use.
     pub keys: BTreeSet<String>,
+    /// The Regions in which it may have created a key without learning its id.
+    pub unconfirmed: BTreeSet<Region>,
     /// Its IAM users.
     pub users: Vec<Arc<DrillUser>>,
 }
@@ -373,6 +375,11 @@ impl Observer {
         self.seen.lock().created.keys.insert(id.to_owned());
     }
 
+    /// Notes a CreateKey that may have taken effect although it failed.
+    pub fn unconfirmed_key(&self, region: &Region) {
+        self.seen.lock().created.unconfirmed.insert(region.clone());
+    }
+
     /// Notes an IAM user that the drill has created.
     pub fn created_user(&self, user: Arc<DrillUser>) {
         self.seen.lock().created.users.push(user);
@@ -382,6 +389,7 @@ impl Observer {
     pub fn move_created(&self, all: &mut CreatedResources) {
         let created = &mut self.seen.lock().created;
         all.keys.append(&mut created.keys);
+        all.unconfirmed.append(&mut created.unconfirmed);
         all.users.append(&mut created.users);
     }
 

@@ -322,5 +322,5 @@ async fn read_page(
     after: Option<String>,
 ) -> Result<RegionFacts, AdminError> {
     let reply = node.failover_facts(FailoverFactsRequest { after }).await?;
-    kms_state::decode(&reply.facts).map_err(|error| AdminError::Internal(error.to_string()))
+    RegionFacts::decode(&reply.facts).map_err(AdminError::Internal)
 }

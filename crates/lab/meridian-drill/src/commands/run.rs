@@ -12,6 +12,7 @@ use meridian_local::{
     layout::{Cluster, DataDir},
     links::Carriage,
     node_key::NodeKey,
+    operator,
     spec::{ClusterSpec, NODES},
 };
 use meridian_report::{Verdict, remove_reports};
@@ -35,6 +36,7 @@ use crate::{
     definition::{Definition, Step},
     engine,
     error::{Error, SetupError},
+    failback,
     ground::{Ground, LocalGround},
     history, html, impact,
     interrupt::interrupts,
@@ -134,12 +136,24 @@ async fn check_running(definition: &Definition, args: &RunFlags) -> Result<Vec<S
     let changes = impact::changes(definition, &environment.cluster(), args.repeat.unwrap_or(1))?;
     // What is down before the first fault would be taken for a finding.
     let report = control::report(&environment.dir).await?;
-    match report.nodes().find(|(_, node)| !node.ready) {
-        Some((region, node)) => {
-            Err(SetupError::NodeDown(NodeKey::new(&region.name, node.id)).into())
-        }
-        None => Ok(changes),
+    if let Some((region, node)) = report.nodes().find(|(_, node)| !node.ready) {
+        return Err(SetupError::NodeDown(NodeKey::new(&region.name, node.id)).into());
     }
+    let cluster = environment.cluster();
+    let access = operator::access(&environment.dir, &cluster.regions)?;
+    let parts = parts::resolve(definition, &cluster)?;
+    for place in impact::demoted(definition) {
+        let region = parts::find(&parts, &cluster, place)?;
+        let why = match failback::key_at_risk(&access, &region).await {
+            Ok(None) => continue,
+            Ok(Some(key)) => format!(
+                "it would begin the waiting period for the deletion of {key}; cancel that deletion first"
+            ),
+            Err(error) => format!("its keys could not be checked: {error}"),
+        };
+        return Err(SetupError::CannotDemote { region, why }.into());
+    }
+    Ok(changes)
 }
 
 fn running_cluster(args: &RunFlags) -> Result<Environment, Error> {
@@ -271,10 +285,7 @@ impl Runner<'_> {
         };
         let remaining = cleanup.restore_resources().await;
         for line in remaining.iter().flatten() {
-            match self.args.json {
-                true => say_err!("{line}"),
-                false => say!("{line}"),
-            }
+            say_err!("{line}");
         }
         let path = dir.path.clone();
         if has_passed {
@@ -350,14 +361,7 @@ impl Runner<'_> {
                 observer.event(format!("active before the drill: {fault}"));
             }
             let undo = Undo::Local(LocalUndo::of(&environment.dir, report.pid).await?);
-            let may_move_keys = impact::may_move_keys(self.definition);
-            let cleanup = Cleanup::new(
-                &environment.dir,
-                environment.cluster(),
-                report,
-                may_move_keys,
-            )
-            .await?;
+            let cleanup = Cleanup::new(&environment, report, self.definition).await?;
             let undo = UndoDir::create(&undo)?;
             self.running.get_or_init(|| (undo, cleanup));
             return Ok(local(environment, None));

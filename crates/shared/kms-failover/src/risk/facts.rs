@@ -80,6 +80,24 @@ pub enum KeyCondition {
 }
 
 impl RegionFacts {
+    /// Reads one page, as a node sends it.
+    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+        kms_state::decode(bytes).map_err(|error| error.to_string())
+    }
+
+    /// Returns a key whose primary is here, and whose deletion waits for its replicas.
+    pub fn waiting_for_replicas(&self, own: &Region) -> Option<KeyId> {
+        let waits = |key: &KeyFacts| {
+            let mut led = key.record.iter().filter(|record| record.primary == *own);
+            key.condition == KeyCondition::PendingDeletion
+                && led.any(|record| record.active_members.iter().any(|member| member != own))
+        };
+        self.keys
+            .iter()
+            .find(|(_, key)| waits(key))
+            .map(|(id, _)| *id)
+    }
+
     pub(crate) fn hears(&self, peer: &Region) -> bool {
         !self.isolated_from.contains(peer) && !self.unheard.contains(peer)
     }
