@@ -19,7 +19,7 @@ from harness.fixtures import serve
 
 FIRST, SECOND, THIRD = settings.REGIONS
 TEXT = "file://a, 'b' \"c\" <i>ключ</i> $(x)"
-TAG = "Cost Center=ключ"
+TAG = "Cost  Center=ключ"
 TYPED = {
     "AliasName": "alias/typed",
     "Description": TEXT,

@@ -12,7 +12,7 @@ from harness.browser import Browser
 from harness.clients import gateway, multi_region_key, refused, wait_primary
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
-from harness.identities import document, iam, keys_of, kms, policy, sts, trust
+from harness.identities import document, iam, keys_of, kms, policy, session_of, sts, trust
 
 FIRST, SECOND, THIRD = settings.REGIONS
 EVERYTHING = {"Effect": "Allow", "Principal": {"AWS": settings.ACCOUNT}, "Action": "kms:*", "Resource": "*"}
@@ -63,6 +63,21 @@ def test_a_page_follows_changes_made_elsewhere_and_a_message_shows_after_a_faded
     visit(browser, "/keys", q=key)
     kms(own).disable_key(KeyId=key)
     browser.sees("disabled", "#all")
+
+
+def test_neither_a_double_click_nor_a_stale_button_removes_another_alias(own, browser):
+    key, other = (kms(own).create_key()["KeyMetadata"]["KeyId"] for _ in range(2))
+    for name in "abc":
+        kms(own).create_alias(AliasName=f"alias/stale-{name}", TargetKeyId=key)
+    visit(browser, f"/keys/{key}")
+    button = "document.querySelector('#names button')"
+    browser.run(f"{button}.dispatchEvent(new MouseEvent('click', {{bubbles: true, cancelable: true, detail: 2}}))")
+    assert browser.run("!document.querySelector('[aria-busy], .note')")
+    browser.run(f"window.stale = {button}.form.cloneNode(true); true")
+    kms(own).update_alias(AliasName="alias/stale-a", TargetKeyId=other)
+    browser.run("document.body.append(stale); stale.querySelector('button').click()")
+    browser.sees("Nothing was removed", "#note")
+    assert kms(own).describe_key(KeyId="alias/stale-a")["KeyMetadata"]["KeyId"] == other
 
 
 def test_a_page_reads_nothing_again_while_nothing_changes(own, browser):
@@ -170,6 +185,18 @@ def test_a_replay_has_the_conditions_the_alias_and_the_grants_of_its_request(own
         visit(browser, "/access", said=denial(request))
         assert "may not" in browser.text("h1") and cause in browser.text("#verdict")
         assert ("Allow it" in browser.text()) == has_fix
+
+
+def test_no_fix_is_offered_for_a_cause_that_the_replay_lacks(own, browser):
+    arn, keys = user(own, "starter")
+    role = iam(own).create_role(RoleName="limited", AssumeRolePolicyDocument=trust({"AWS": arn}))["Role"]["Arn"]
+    own.settle()
+    limit = policy("kms:Encrypt", effect="Deny")
+    session = session_of(sts(own, FIRST, keys).assume_role(RoleArn=role, RoleSessionName="job", Policy=limit))
+    key = kms(own).create_key()["KeyMetadata"]["KeyId"]
+    visit(browser, "/access", said=denial(lambda: kms(own, FIRST, session).encrypt(KeyId=key, Plaintext=b"x")))
+    browser.is_titled("The cause of this denial is unknown.")
+    assert "Allow it" not in browser.text()
 
 
 def test_failover_is_a_table_with_each_fix_beside_its_finding(own, browser):

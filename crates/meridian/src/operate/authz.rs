@@ -113,12 +113,18 @@ pub async fn run(command: &AuthzCommand) -> Result<(), Failure> {
     let region = question.region.clone().or(recorded.region);
     let region = region.or_else(|| region_of_arn(question.key.as_ref()?));
     let mut node = question.access.open()?.leader(region.as_ref()).await?;
-    let reply = node.explain(request).await?;
-    say::answer(question.json, &as_json(&reply), || print(&reply));
-    if question.event_id.is_some() && reply.allowed {
+    let mut reply = node.explain(request).await?;
+    let mut statements = reply.policies.iter().flat_map(|policy| &policy.statements);
+    let differs = question.event_id.is_some() && reply.allowed
+        || recorded.blames_deny && !statements.any(|it| it.effect == "Deny" && it.missed.is_none())
+        || recorded.blames_session && !reply.policies.iter().any(|it| it.source == "session");
+    reply.key_policy_can_allow &= !differs;
+    say::answer(question.json, &as_json(&reply, differs), || print(&reply));
+    if differs {
         kms_os::say_err!(
-            "note: the recorded request was denied. Either the policies or the request differ now, \
-             or the cause is not in its record, such as a session policy."
+            "note: the recorded request was denied for a cause that the replay lacks. Either the \
+             policies or the request differ now, or the cause is not in its record, such as a \
+             session policy."
         );
     }
     let is_session = [":assumed-role/", ":federated-user/"]
@@ -208,7 +214,7 @@ fn print(reply: &messages::ExplainReply) {
     }
 }
 
-fn as_json(reply: &messages::ExplainReply) -> Value {
+fn as_json(reply: &messages::ExplainReply, differs_from_record: bool) -> Value {
     let statement = |s: &messages::StatementTrace| {
         json!({
             "sid": s.sid,
@@ -227,6 +233,7 @@ fn as_json(reply: &messages::ExplainReply) -> Value {
         "resource": reply.resource,
         "allowed": reply.allowed,
         "reason": reply.reason,
+        "differs_from_record": differs_from_record,
         "region": reply.region,
         "action": reply.action,
         "assumptions": reply.assumptions,

@@ -79,7 +79,12 @@ impl<'a> Grouper<'a> {
             return false;
         };
         let record = Record::new(fields);
-        if record.text("errorCode").is_some() {
+        // The console describes every key, and nothing depends on that.
+        let is_look = record.text("eventName") == Some("DescribeKey")
+            && record
+                .text("userAgent")
+                .is_some_and(|agent| agent.starts_with("meridian-console/"));
+        if is_look || record.text("errorCode").is_some() {
             return true;
         }
         for request in sessions(&record) {

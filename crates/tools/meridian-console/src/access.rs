@@ -52,6 +52,7 @@ pub(crate) struct Explanation {
     pub(crate) allowed: bool,
     pub(crate) reason: String,
     pub(crate) assumptions: Vec<String>,
+    pub(crate) differs_from_record: bool,
     pub(crate) key_policy_can_allow: bool,
     pub(crate) policies: Vec<PolicyTrace>,
 }
@@ -78,6 +79,10 @@ pub(crate) struct StatementTrace {
 impl Denial {
     /// Finds the sentence of AWS in whatever a log has around it.
     fn read(text: &str) -> Option<Self> {
+        // Terminals wrap lines, and some JSON writers escape slashes.
+        let text = Vec::from_iter(text.split_whitespace())
+            .join(" ")
+            .replace("\\/", "/");
         let (before, after) = text.split_once(" is not authorized to perform: ")?;
         let word = |rest: &str| {
             let word = rest
@@ -263,6 +268,14 @@ mod tests {
         assert_eq!(
             found(message("kms:Sign") + " (Request ID: request-2)"),
             ["2"]
+        );
+        assert_eq!(
+            found(
+                message("kms:Verify")
+                    .replace(' ', "\n  ")
+                    .replace('/', "\\/")
+            ),
+            ["3"]
         );
         assert!(found(message("kms:Decrypt")).is_empty());
         assert_eq!(

@@ -107,7 +107,7 @@ impl Answers {
                 }
             }
             (_, Some((operation, region)), _) => {
-                Some(key_call::carry_out(caller, &region, operation, form).await)
+                Some(key_call::carry_out(caller, &now.keys, &region, operation, form).await)
             }
             (_, None, _) if form.get("call").is_some() => {
                 Some(Note::refusal("the form names no Region"))
@@ -191,6 +191,7 @@ impl Answers {
                 Some(pages::access::page(
                     &inquiry,
                     query,
+                    self.who().await,
                     &data_regions(&now.view),
                     self.watch.caller.now(),
                 ))

@@ -196,10 +196,13 @@ impl Drills {
             .take()
             .map(|stderr| BufReader::new(stderr).lines());
         if let Some(mut lines) = lines {
+            // A second signal would cut the cleanup short.
+            let mut is_stopping = false;
             loop {
                 let line = tokio::select! {
                     line = lines.next_line() => line,
-                    () = self.stop.notified() => {
+                    () = self.stop.notified(), if !is_stopping => {
+                        is_stopping = true;
                         interrupt(&child).await;
                         continue;
                     }

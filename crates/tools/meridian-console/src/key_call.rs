@@ -4,7 +4,9 @@
 use kms_types::Region;
 use serde_json::{Map, Value, json};
 
-use crate::{caller::Caller, details, form::Form, pages::layout::Note, policy_text::fingerprint};
+use crate::{
+    caller::Caller, details, form::Form, keys::Keys, pages::layout::Note, policy_text::fingerprint,
+};
 
 /// How a field becomes a parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +69,7 @@ const CALLS: [(&str, &[Field]); 17] = [
 /// Makes the request that the form describes.
 pub(crate) async fn carry_out(
     caller: &Caller,
+    keys: &Keys,
     region: &Region,
     operation: &str,
     form: &Form,
@@ -84,6 +87,15 @@ pub(crate) async fn carry_out(
                 );
             }
             Err(refusal) => return Note::refusal(format!("Nothing was saved: {refusal}")),
+        }
+    }
+    // DeleteAlias names no key, so it would also delete an alias that has moved to another one.
+    if let ("DeleteAlias", Some(alias)) = (operation, form.get("AliasName")) {
+        let key = form.get("KeyId").and_then(|id| keys.all.get(id));
+        if !key.is_some_and(|key| key.aliases_in(region).any(|it| it == alias)) {
+            return Note::refusal(format!(
+                "Nothing was removed: {alias} no longer names this key."
+            ));
         }
     }
     let body = body(name, fields, form);

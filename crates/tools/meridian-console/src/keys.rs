@@ -327,6 +327,16 @@ impl Keys {
         self.all.values().filter(led).count()
     }
 
+    /// Those of them that have a replica elsewhere, and so can get another primary.
+    pub(crate) fn promotable_from(&self, region: &Region) -> usize {
+        let led = |key: &&Key| key.primary.as_ref() == Some(region) && key.members.len() > 1;
+        self.all
+            .values()
+            .filter(led)
+            .filter(|key| !key.is_ours())
+            .count()
+    }
+
     /// Counts the user's keys of `lost` by whether `survivors` have an enabled replica.
     pub(crate) fn coverage(&self, lost: &Region, survivors: &[&Region]) -> ReplicaCoverage {
         let mut coverage = ReplicaCoverage::default();

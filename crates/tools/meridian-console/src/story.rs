@@ -262,7 +262,7 @@ fn replicas(now: &Now, lost: &Region, left: &[&RegionView]) -> Vec<String> {
 
 fn blocked_changes(now: &Now, lost: &RegionView, left: &[&RegionView]) -> Option<String> {
     let name = &lost.name;
-    let led = now.keys.led_by(name);
+    let led = now.keys.promotable_from(name);
     let is_home = now.view.identity_home.as_ref() == Some(name);
     let keys = match led {
         0 => None,
@@ -277,7 +277,7 @@ fn blocked_changes(now: &Now, lost: &RegionView, left: &[&RegionView]) -> Option
 
 fn next(now: &Now, lost: &RegionView, left: &[&RegionView]) -> Option<Step> {
     let name = &lost.name;
-    let led = now.keys.led_by(name);
+    let led = now.keys.promotable_from(name);
     let is_home = now.view.identity_home.as_ref() == Some(name);
     // Among many Regions, the first may hold none of the keys.
     let survivors: Vec<&Region> = left.iter().map(|region| &region.name).collect();

@@ -12,7 +12,7 @@ use kms_policy::{
 pub use kms_policy::{Effect, Miss, PolicyTrace, StatementTrace};
 use kms_state::{CredentialRef, State};
 use kms_types::{
-    AccountId, KeyRef, Principal, Region, RoleSession, ServicePrincipal, UserPrincipal,
+    AccountId, Accounts, KeyRef, Principal, Region, RoleSession, ServicePrincipal, UserPrincipal,
 };
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
@@ -209,6 +209,16 @@ fn explain_on(
     let is_foreign = key
         .as_ref()
         .map(|key| key.account != caller.principal.account());
+    if is_foreign == Some(true)
+        && resources::operation(&question.action).is_some_and(|it| it.accounts() == Accounts::Own)
+    {
+        return Ok(Explanation {
+            caller: caller.principal.arn(),
+            resource: resource.clone(),
+            reason: "no policy can open this action to another account".into(),
+            ..Explanation::default()
+        });
+    }
     let lacks_allow = matches!(decision.verdict, Verdict::ImplicitDeny(_));
     // Like a condition, a grant's constraint is a deliberate limit.
     let grant = grants
@@ -485,7 +495,7 @@ fn missing(source: PolicySource, decision: &Decision<'_>, guard: &str) -> String
     let found = &decision.findings;
     match source {
         PolicySource::Resource => {
-            format!("no statement of the {guard} policy names the caller or its account")
+            format!("no statement of the {guard} policy allows this to the caller or its account")
         }
         PolicySource::Identity => match found.direct.or(found.role).or(found.delegated) {
             Some(opened) => {

@@ -192,7 +192,7 @@ fn supposed_policies_take_the_place_of_those_in_force() {
     .unwrap();
     assert_eq!(
         answer.reason,
-        "no statement of the key policy names the caller or its account"
+        "no statement of the key policy allows this to the caller or its account"
     );
     let broken = Documents {
         session: vec!["{".into()],
@@ -241,6 +241,30 @@ fn each_action_is_evaluated_on_the_resources_that_it_needs() {
     ] {
         let found = ask(&f, action, named, &[]);
         assert_eq!((found.resource, found.assumptions), (resource, assumptions));
+    }
+}
+
+#[test]
+fn no_policy_opens_an_action_of_the_owner_to_another_account() {
+    let mut f = Fixture::new();
+    let open = r#"{"Statement":{"Effect":"Allow","Principal":"*","Action":"*","Resource":"*"}}"#;
+    let key = f.single().arn.to_string();
+    for (action, is_allowed) in [("kms:Encrypt", true), ("kms:DisableKey", false)] {
+        let question = Question {
+            principal: "999988887777".into(),
+            action: action.into(),
+            key: Some(key.clone()),
+            suppose: Documents {
+                key: Some(open.into()),
+                ..Documents::default()
+            },
+            ..Question::default()
+        };
+        let found = explain(&f.state, &question).unwrap();
+        assert_eq!(
+            (found.allowed, found.key_policy_can_allow),
+            (is_allowed, false)
+        );
     }
 }
 

@@ -61,6 +61,9 @@ pub(super) struct RecordedRequest {
     pub(super) action: String,
     pub(super) key: Option<String>,
     pub(super) alias: Option<String>,
+    /// What the denial's message blames.
+    pub(super) blames_deny: bool,
+    pub(super) blames_session: bool,
     pub(super) region: Option<Region>,
     pub(super) context: Vec<(String, String)>,
 }
@@ -162,6 +165,8 @@ impl RecordedRequest {
             action: action.to_owned(),
             key: key.map(str::to_owned),
             alias: text("/requestParameters/aliasName").map(str::to_owned),
+            blames_deny: message.contains(" explicit deny"),
+            blames_session: message.contains(" session policy"),
             region: region.parse().ok(),
             context: context.chain(member_conditions(record)).collect(),
         })

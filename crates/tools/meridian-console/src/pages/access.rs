@@ -13,7 +13,14 @@ use crate::{
     },
 };
 
-pub(crate) fn page(inquiry: &Inquiry, asked: &Form, regions: &[Region], time: Timestamp) -> Page {
+/// `who` is the console's own principal, which can open only the keys of its account.
+pub(crate) fn page(
+    inquiry: &Inquiry,
+    asked: &Form,
+    who: &str,
+    regions: &[Region],
+    time: Timestamp,
+) -> Page {
     let Inquiry {
         denial,
         matches,
@@ -23,7 +30,7 @@ pub(crate) fn page(inquiry: &Inquiry, asked: &Form, regions: &[Region], time: Ti
     } = inquiry;
     let main = html! {
         @match replay {
-            Some((command, Ok(explanation))) => (verdict(inquiry, explanation, command)),
+            Some((command, Ok(explanation))) => (verdict(inquiry, explanation, command, who)),
             Some((_, Err(why))) => {
                 header.story { div { h1 { "The request could not be evaluated." } p { (why) } } }
                 @if let Some(id) = event {
@@ -125,7 +132,7 @@ fn question(inquiry: &Inquiry, asked: &Form, regions: &[Region]) -> Markup {
     }
 }
 
-fn verdict(inquiry: &Inquiry, explanation: &Explanation, command: &str) -> Markup {
+fn verdict(inquiry: &Inquiry, explanation: &Explanation, command: &str, who: &str) -> Markup {
     let Explanation {
         caller,
         action,
@@ -140,6 +147,7 @@ fn verdict(inquiry: &Inquiry, explanation: &Explanation, command: &str) -> Marku
         .recent
         .as_ref()
         .map_or(true, |search| search.is_cut_off);
+    let is_ours = resource.split(':').nth(4) == who.split(':').nth(4);
     let key = resource.split_once(":key/").map(|(_, id)| id);
     let fix = [
         ("key", &**resource),
@@ -154,19 +162,25 @@ fn verdict(inquiry: &Inquiry, explanation: &Explanation, command: &str) -> Marku
     html! {
         header #verdict.story {
             div {
-                @if *allowed && was_denied {
+                @if explanation.differs_from_record || *allowed && was_denied {
                     h1 { "The cause of this denial is unknown." }
-                    p { "In the replay, " (sentence) " A policy has changed since, or an assumption is wrong." }
+                    p {
+                        "The replay does not show it: " (sentence)
+                        " A policy has changed since, or an assumption is wrong."
+                    }
                 } @else {
                     h1 { (sentence) }
                     p { "Because " (reason) "." }
                 }
                 p { @match key {
-                    Some(id) => a href={ "/keys/" (id) "?in=" (region) } { code { (resource) } },
-                    None => { "On " code { (resource) } },
+                    Some(id) if is_ours => a href={ "/keys/" (id) "?in=" (region) } { code { (resource) } },
+                    _ => { "On " code { (resource) } },
                 } }
             }
-            @if explanation.key_policy_can_allow { a.button.go href=(address("/policy", &fix)) { "Allow it…" } }
+            // Without its record, a denial may have a cause that the replay lacks.
+            @if explanation.key_policy_can_allow && (inquiry.event.is_some() || !was_denied) && is_ours {
+                a.button.go href=(address("/policy", &fix)) { "Allow it…" }
+            }
         }
         section #assumed {
             h2 { "Assumptions" }

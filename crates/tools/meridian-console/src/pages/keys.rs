@@ -279,7 +279,10 @@ pub(crate) fn what(key: &Key, now: &Now) -> (String, &'static str) {
                 (all.collect::<Vec<_>>().join(", "), "warn")
             }
             Some((_, place)) => (state(place.effective_state()), "warn"),
-            None => ("enabled".into(), "ok"),
+            None => match key.members.iter().find(|region| is_lost(region)) {
+                Some(region) => (format!("enabled, but unavailable in {region}"), "warn"),
+                None => ("enabled".into(), "ok"),
+            },
         },
     }
 }

@@ -4,8 +4,10 @@ const find = (what, where = document) => where.querySelector(what);
 
 // Makes `old` what `next` is, and keeps what is the same: focus, open menus, what is being typed.
 function become(old, next) {
-  // What was typed into one field must not end up in another.
-  const field = (node) => node.getAttribute?.("name");
+  // Neither typed text nor the focus may pass to a field or a form that means something else.
+  const field = (node) => node.nodeName === "FORM"
+    ? JSON.stringify([...node.querySelectorAll("[type=hidden], button[value]")].map((it) => it.value))
+    : node.getAttribute?.("name");
   if (old.nodeName !== next.nodeName || old.id !== next.id || field(old) !== field(next)) return old.replaceWith(next);
   if (old.nodeType !== Node.ELEMENT_NODE) {
     if (old.data !== next.data) old.data = next.data;
@@ -97,7 +99,9 @@ addEventListener("submit", async (event) => {
 
 addEventListener("click", async (event) => {
   const link = event.target.closest("a[data-sheet]");
-  if (event.target.closest("#note") && getSelection().isCollapsed) find("#note").replaceChildren();
+  // The second click of a double-click would press whichever button has taken this one's place.
+  if (event.detail > 1 && event.target.closest("button")) event.preventDefault();
+  if (event.target.matches(".note, .note p") && getSelection().isCollapsed) find("#note").replaceChildren();
   if (event.target === find("#sheet")) event.target.close();
   if (!link || event.ctrlKey || event.metaKey || event.shiftKey) return;
   event.preventDefault();

@@ -36,8 +36,7 @@ pub(super) fn of(
             arn => only(plain(arn.unwrap_or("*")), None),
         };
     }
-    let mut operations = Operation::ALL.iter().copied();
-    let operation = operations.find(|it| it.permission().eq_ignore_ascii_case(&action));
+    let operation = operation(&action);
     if operation.is_some_and(|it| it == ListAliases || matches!(it.key_states(), KeyStates::NoKey))
     {
         return only(plain("*"), None);
@@ -71,6 +70,11 @@ pub(super) fn of(
     };
     let assumed = key.is_none().then_some(Assumption::KeyAllows);
     Ok(((alias, key), Vec::from_iter(assumed)))
+}
+
+pub(super) fn operation(action: &str) -> Option<Operation> {
+    let mut operations = Operation::ALL.iter().copied();
+    operations.find(|it| it.permission().eq_ignore_ascii_case(action))
 }
 
 /// By id whatever its account is, but never the deployment's own; an alias name is one of the
