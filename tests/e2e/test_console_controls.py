@@ -1,4 +1,4 @@
-"""Presses every control of a key's pages in Chromium, and compares what the API shows before and after.
+"""Presses every control of the pages other than the Map in Chromium, and compares what the API shows before and after.
 
 The controls come from the pages, so a new one fails here until `ANNOUNCED` says what it may change."""
 
@@ -13,7 +13,7 @@ from botocore.exceptions import ClientError
 
 from harness import aws_cli, settings
 from harness.browser import Browser
-from harness.clients import gateway, multi_region_key
+from harness.clients import gateway, multi_region_key, wait_primary
 from harness.cluster import Cluster, wait_until
 from harness.fixtures import serve
 
@@ -72,7 +72,7 @@ def console(request, own):
             process.terminate()
 
 
-def new_key(own, is_retired):
+def new_key(own, is_retired, rotates=False):
     """Returns a key with something to remove in each list. A retired one offers the opposite buttons."""
     key = multi_region_key(own, FIRST, SECOND)
     client = gateway(own, FIRST)
@@ -82,9 +82,10 @@ def new_key(own, is_retired):
     client.create_alias(AliasName="alias/old", TargetKeyId=key)
     client.tag_resource(KeyId=key, Tags=[{"TagKey": it, "TagValue": "kept"} for it in (TAG, "Cost")])
     client.create_grant(KeyId=key, GranteePrincipal=TYPED["GranteePrincipal"], Operations=["Encrypt"], Name="old")
-    if is_retired:
+    if is_retired or rotates:
         client.enable_key_rotation(KeyId=key)
         wait_until(lambda: observe(own, key, [SECOND])[SECOND, "rotates"], "the replica knows of the rotation")
+    if is_retired:
         gateway(own, SECOND).disable_key(KeyId=key)
         client.schedule_key_deletion(KeyId=key)
     return key
@@ -125,15 +126,46 @@ def require_change(own, key, label, form, before):
     assert observe(own, key, regions) == expected, label
 
 
-def press_all(own, browser, path, make_key, regions, runs_commands=True):
+def visit(browser, path):
+    browser.run(f"window.isLeft = true; location.assign({json.dumps(path)})")
+    browser.wait("!window.isLeft && document.readyState == 'complete'", path)
+
+
+def all_keys(own, regions):
+    """The console's own key may appear at any time."""
+    found = {}
+    for region in regions:
+        client = gateway(own, region)
+        for key in client.list_keys(Limit=1000)["Keys"]:
+            metadata = client.describe_key(KeyId=key["KeyId"])["KeyMetadata"]
+            if "console" not in metadata["Description"]:
+                found[key["KeyArn"]] = metadata["KeyState"], metadata["Description"]
+    return found
+
+
+def press_others(own, browser, regions):
+    """Of the buttons on Keys, Access and Failover, only Create changes anything."""
+    for path in ("/keys", "/access", "/failover"):
+        visit(browser, path)
+        for index in range(browser.run(f"{BUTTONS}.length")):
+            visit(browser, path)
+            before = all_keys(own, regions)
+            label = browser.run(f"""(() => {{ const button = {BUTTONS}[{index}];
+                if (button.form.Description) button.form.Description.value = {json.dumps(TEXT)};
+                button.click(); return button.textContent; }})()""")
+            browser.wait(f"location.href != location.origin + '{path}' && document.readyState == 'complete'", label)
+            after = all_keys(own, regions)
+            new = [after.pop(it) for it in after.keys() - before.keys()]
+            assert after == before and new == [("Enabled", TEXT)] * (label == "Create"), label
+
+
+def press_all(own, browser, path, make_key, regions, runs_commands=True, skipped=()):
     """Returns the labels that it has pressed. A key is replaced only after a press has changed it."""
-    origin, pressed, index, key = browser.run("location.origin"), set(), 0, None
+    pressed, index, key = set(), 0, None
     while True:
         if not key:
             key = make_key()
-            browser.run("window.isLeft = true")
-            browser.call("Page.navigate", url=origin + path + key)
-            browser.wait("!window.isLeft && document.readyState == 'complete'", path)
+            visit(browser, path + key)
         if index == browser.run(f"{BUTTONS}.length"):
             return pressed
         button = f"{BUTTONS}[{index}]"
@@ -141,6 +173,8 @@ def press_all(own, browser, path, make_key, regions, runs_commands=True):
         label = browser.run(f"{button}.innerText")
         if browser.run(f"{button}.disabled"):
             assert browser.run(f"{button}.nextElementSibling.innerText"), f"`{label}` gives no reason"
+            continue
+        if label.partition(" to ")[0] in skipped:
             continue
         before = observe(own, key, regions)
         form = browser.run(f"""(() => {{ const button = {button}, typed = {json.dumps(TYPED)};
@@ -171,7 +205,9 @@ def test_each_control_of_a_key_makes_the_change_that_it_announces_and_no_other(o
         pressed = set()
         for path, is_retired in [("/keys/", False), ("/keys/", True), ("/policy?key=", False)]:
             pressed |= press_all(own, browser, path, lambda it=is_retired: new_key(own, it), [FIRST, SECOND])
-        assert set(ANNOUNCED) - pressed == {"Disable automatic rotation"}
+        pressed |= press_all(own, browser, "/keys/", lambda: new_key(own, False, True), [FIRST, SECOND], True, pressed)
+        assert pressed == set(ANNOUNCED)
+        press_others(own, browser, [FIRST])
 
 
 @pytest.mark.slow
@@ -185,7 +221,28 @@ def test_with_the_primary_down_each_control_works_or_says_why_not(own, console, 
         with contextlib.closing(Browser(tmp_path / "chromium")) as browser:
             browser.open(console)
             pressed = press_all(own, browser, "/keys/", keys.pop, [FIRST], runs_commands=False)
+            visit(browser, "/")
+            browser.click(f"Make {FIRST} primary")
+            wait_primary(gateway(own, FIRST), keys[0], FIRST)
+            press_others(own, browser, [FIRST, THIRD])
         assert "Add tag" in pressed and not {"Rotate now", "Make primary", "Replicate"} & pressed
     finally:
         own.start(SECOND)
         own.wait_ready()
+
+
+@pytest.mark.full
+def test_each_drill_on_offer_passes_and_leaves_the_users_keys_alone(own, tmp_path):
+    multi_region_key(own, FIRST, SECOND)
+    before = all_keys(own, settings.REGIONS)
+    with contextlib.closing(Browser(tmp_path / "chromium")) as browser:
+        browser.open(own.status()["console"])
+        visit(browser, "/drills")
+        offered = "document.querySelectorAll('#known form:has(button:enabled)')"
+        names = browser.run(f"[...{offered}].map((it) => it.drill.value)")
+        assert len(names) > 10
+        for name in names:
+            browser.click("Run", f"#known tr:has([value={name}])")
+            browser.sees(f"{name} ", "#ended h2", timeout_s=600)
+            assert "✓ passed" in browser.text("#ended h2"), browser.text("#ended")
+    assert all_keys(own, settings.REGIONS) == before
