@@ -37,8 +37,7 @@ def test_rotations_under_random_partitions(binary, tmp_path):
     print(f"{len(report['faults'])} cuts, {counts['encrypts']} ciphertexts, {counts['cross_region_decrypts']} decrypts")
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("name", ["backup-restore", "majority-lost"])
+@pytest.mark.parametrize("name", [pytest.param("backup-restore", marks=pytest.mark.full), "majority-lost"])
 def test_the_recovery_drills_decrypt_everything(binary, tmp_path, name):
     flags = ["--quick", "--json", "--store", tmp_path / "store"]
     result = meridian("drill", "run", name, *flags, timeout_s=900, check=False)

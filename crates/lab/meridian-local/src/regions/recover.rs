@@ -79,16 +79,26 @@ pub async fn recover(
         }
     }
     // Without a confirmation, the command prints its plan and fails.
-    let planned = spawn(&command, &[]).await?;
+    let planned = spawn(&dir.api_ca(), &command, &[]).await?;
     if planned.stdout.is_empty() {
         return Err(failure(&region, &planned));
     }
     let Planned { plan } = serde_json::from_slice(&planned.stdout).map_err(damaged(&output))?;
-    run(&region, &command, &["--confirm", &plan.id, "--no-wait"]).await?;
+    let confirm = ["--confirm", &plan.id, "--no-wait"];
+    run(&dir.api_ca(), &region, &command, &confirm).await?;
 
     let plan = install(dir, lost, &output)?;
     control::request(dir, &Request::SetRegion { plan: plan.clone() }).await?;
+    // The nodes serve with the cluster's API certificate, but the command may have made a new
+    // authority, and then asks that clients trust it.
+    let mut trusted = String::new();
+    for path in [dir.api_ca(), output.join("operator/api-ca.pem")] {
+        trusted += &read_to_string(&path).map_err(io_error("read", &path))?;
+    }
+    let bundle = work.join("bundle.pem");
+    fs::write(&bundle, trusted).map_err(io_error("write", &bundle))?;
     run(
+        &bundle,
         &region,
         &command,
         &["--timeout", &format!("{}s", wait.as_secs().max(1))],
@@ -104,7 +114,12 @@ fn install(dir: &DataDir, mut plan: RegionPlan, output: &Path) -> Result<RegionP
     let region = &plan.name;
     for node in &plan.nodes {
         let new = output.join(format!("{region}-node-{}", node.id));
-        let data = dir.node(&NodeKey::new(region, node.id)).join("data");
+        let home = dir.node(&NodeKey::new(region, node.id));
+        // The recovery has pinned these keys.
+        for name in ["node.key", "node.pem"] {
+            rename(&new.join(name), &home.join(name))?;
+        }
+        let data = home.join("data");
         if data.exists() {
             rename(&data, &new.join("data.old"))?;
         }
@@ -129,20 +144,26 @@ fn rename(from: &Path, to: &Path) -> Result<(), Error> {
     fs::rename(from, to).map_err(io_error("move", from))
 }
 
-async fn run(region: &Region, arguments: &[OsString], more: &[&str]) -> Result<(), Error> {
-    let ran = spawn(arguments, more).await?;
+async fn run(
+    bundle: &Path,
+    region: &Region,
+    arguments: &[OsString],
+    more: &[&str],
+) -> Result<(), Error> {
+    let ran = spawn(bundle, arguments, more).await?;
     ran.status
         .success()
         .then_some(())
         .ok_or_else(|| failure(region, &ran))
 }
 
-async fn spawn(arguments: &[OsString], more: &[&str]) -> Result<Output, Error> {
+async fn spawn(bundle: &Path, arguments: &[OsString], more: &[&str]) -> Result<Output, Error> {
     let program = own_program()?;
     let mut command = Command::new(&program);
     let command = command
         .args(arguments)
         .args(more)
+        .env("AWS_CA_BUNDLE", bundle)
         .stdin(Stdio::null())
         .kill_on_drop(true);
     command.output().await.map_err(io_error("run", &program))
