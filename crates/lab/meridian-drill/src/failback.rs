@@ -2,15 +2,11 @@
 
 use futures::future::join_all;
 use kms_admin::{
-    access::Access,
-    admin_messages::{FailoverFactsRequest, RegisterView},
-    confirm::ConfirmArgs,
-    operator::Operator,
+    access::Access, admin_messages::RegisterView, confirm::ConfirmArgs, operator::Operator,
 };
-use kms_failover::risk::facts::{KEYS_PER_PAGE, RegionFacts};
 use kms_os::say_err;
 use kms_procedures::{
-    Remainder,
+    Remainder, facts,
     failback::Failback,
     home_secrets::HomeSecrets,
     promotion::{Promotion, PromotionScope},
@@ -192,19 +188,8 @@ pub(crate) async fn key_at_risk(
     access: &Access,
     region: &Region,
 ) -> Result<Option<KeyId>, Box<dyn std::error::Error>> {
-    let mut leader = access.leader(Some(region)).await?;
-    let mut after = None;
-    loop {
-        let reply = leader
-            .failover_facts(FailoverFactsRequest { after })
-            .await?;
-        let page = RegionFacts::decode(&reply.facts)?;
-        let found = page.waiting_for_replicas(region);
-        if found.is_some() || page.keys.len() < KEYS_PER_PAGE {
-            return Ok(found);
-        }
-        after = page.keys.keys().next_back().map(ToString::to_string);
-    }
+    let facts = facts::read(access.leader(Some(region)).await?).await?;
+    Ok(facts.waiting_for_replicas(region))
 }
 
 /// A Region that has just returned still names itself, so the highest epoch decides.

@@ -5,12 +5,10 @@ mod text;
 
 use clap::{Args, ValueEnum};
 use futures::future::join_all;
-use kms_admin::{
-    AdminClient, AdminError, OperatorError, access::Access, admin_messages::FailoverFactsRequest,
-};
+use kms_admin::{AdminClient, AdminError, OperatorError, access::Access};
 use kms_client::AwsEnvironment;
 use kms_failover::risk::{
-    facts::{DeploymentFacts, KEYS_PER_PAGE, RegionFacts},
+    facts::DeploymentFacts,
     forecast::{Forecast, if_lost},
 };
 use kms_os::{
@@ -20,7 +18,10 @@ use kms_os::{
     table::escape_text,
     verdict::{Checks, Verdict},
 };
-use kms_procedures::serving;
+use kms_procedures::{
+    facts::{read, read_page},
+    serving,
+};
 use kms_types::Region;
 use meridian_drift::RegionEndpoints;
 use serde_json::json;
@@ -302,25 +303,4 @@ async fn collect(
             .insert(region.clone(), format!("which is assumed to work: {why}"));
     }
     Ok((facts, nodes))
-}
-
-async fn read(mut node: AdminClient) -> Result<RegionFacts, AdminError> {
-    let mut keys = BTreeMap::new();
-    loop {
-        let after = keys.keys().next_back().map(ToString::to_string);
-        let page = read_page(&mut node, after).await?;
-        let is_last = page.keys.len() < KEYS_PER_PAGE;
-        keys.extend(page.keys);
-        if is_last {
-            return Ok(RegionFacts { keys, ..page });
-        }
-    }
-}
-
-async fn read_page(
-    node: &mut AdminClient,
-    after: Option<String>,
-) -> Result<RegionFacts, AdminError> {
-    let reply = node.failover_facts(FailoverFactsRequest { after }).await?;
-    RegionFacts::decode(&reply.facts).map_err(AdminError::Internal)
 }

@@ -8,6 +8,7 @@ pub mod certificates;
 pub mod delivery;
 mod error;
 pub mod eviction;
+pub mod facts;
 pub mod failback;
 pub mod files;
 pub mod home_secrets;
