@@ -241,8 +241,8 @@ def test_each_drill_on_offer_passes_and_leaves_the_users_keys_alone(own, tmp_pat
         offered = "document.querySelectorAll('#known form:has(button:enabled)')"
         names = browser.run(f"[...{offered}].map((it) => it.drill.value)")
         assert len(names) > 10
-        for name in names:
-            browser.click("Run", f"#known tr:has([value={name}])")
+        for name, label in [*((it, "Run") for it in names), (names[0], "Run full length")]:
+            browser.click(label, f"#known tr:has([value={name}])")
             browser.sees(f"{name} ", "#ended h2", timeout_s=600)
             assert "✓ passed" in browser.text("#ended h2"), browser.text("#ended")
     assert all_keys(own, settings.REGIONS) == before

@@ -7,9 +7,9 @@ import urllib.parse
 
 import pytest
 
-from harness import settings
+from harness import aws_cli, settings
 from harness.browser import Browser
-from harness.clients import gateway, multi_region_key, refused, wait_primary
+from harness.clients import gateway, key_state, multi_region_key, refused, wait_primary
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 from harness.identities import document, iam, keys_of, kms, policy, session_of, sts, trust
@@ -197,6 +197,9 @@ def test_no_fix_is_offered_for_a_cause_that_the_replay_lacks(own, browser):
     visit(browser, "/access", said=denial(lambda: kms(own, FIRST, session).encrypt(KeyId=key, Plaintext=b"x")))
     browser.is_titled("The cause of this denial is unknown.")
     assert "Allow it" not in browser.text()
+    # Without a policy that allows it, the replay is denied too, but not by the session's Deny.
+    done = meridian(*shlex.split(browser.text("#assumed .command"))[1:], check=False)
+    assert done.returncode == 3 and done.stdout.startswith("denied") and "the replay lacks" in done.stderr
 
 
 def test_failover_is_a_table_with_each_fix_beside_its_finding(own, browser):
@@ -209,7 +212,9 @@ def test_failover_is_a_table_with_each_fix_beside_its_finding(own, browser):
     browser.sees("orders", row, timeout_s=60)
     assert "✗ fails" in browser.text("#findings tbody tr") and "enable-key" in browser.text(row)
     browser.shot("failover")
-    kms(own, SECOND).enable_key(KeyId=key)
+    fix = shlex.split(browser.text(f"{row} .command"), comments=True)
+    assert aws_cli.run(fix[1:], own.env())[0] == 0
+    assert key_state(kms(own, SECOND), key) == "Enabled"
     browser.wait("!document.querySelector('main').innerText.includes('enable-key')", "the page follows the fix", 60)
 
 

@@ -102,6 +102,7 @@ pub async fn run(command: &AuthzCommand) -> Result<(), Failure> {
     if recorded.lacks_key() && question.key.is_none() {
         return Err(EventError::UnknownKey.into());
     }
+    let is_supposed = !suppose.is_empty();
     let request = messages::ExplainRequest {
         principal: question.principal.clone().unwrap_or(recorded.principal),
         action: question.action.clone().unwrap_or(recorded.action),
@@ -120,12 +121,13 @@ pub async fn run(command: &AuthzCommand) -> Result<(), Failure> {
         || recorded.blames_session && !reply.policies.iter().any(|it| it.source == "session");
     reply.key_policy_can_allow &= !differs;
     say::answer(question.json, &as_json(&reply, differs), || print(&reply));
-    if differs {
-        kms_os::say_err!(
-            "note: the recorded request was denied for a cause that the replay lacks. Either the \
-             policies or the request differ now, or the cause is not in its record, such as a \
-             session policy."
-        );
+    let missing_cause = "the recorded request was denied for a cause that the replay lacks. Either \
+        the policies or the request differ now, or the cause is not in its record, such as a \
+        session policy";
+    // The point of other policies is that the result differs.
+    let is_unexplained = differs && !is_supposed;
+    if is_unexplained && reply.allowed {
+        kms_os::say_err!("note: {missing_cause}.");
     }
     let is_session = [":assumed-role/", ":federated-user/"]
         .iter()
@@ -134,6 +136,7 @@ pub async fn run(command: &AuthzCommand) -> Result<(), Failure> {
         question.event_id.is_some() && reply.allowed && is_session,
         "the policy and tags of the caller's session are not recorded, and may still deny it",
     );
+    let checks = checks.skip_if(is_unexplained && !reply.allowed, missing_cause);
     Ok(checks.conclude()?)
 }
 

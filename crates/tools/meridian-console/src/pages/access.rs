@@ -187,7 +187,11 @@ fn verdict(inquiry: &Inquiry, explanation: &Explanation, command: &str, who: &st
             ul {
                 @if was_denied { li { "the policies were the same as now" } }
                 @if inquiry.event.is_none() && was_denied {
-                    li { "the message has all that matters, because no audit record of it was found" }
+                    li {
+                        "the message has all that matters, because "
+                        @if is_partial { "the audit logs could not be searched in full" }
+                        @else { "it has no audit record" }
+                    }
                 } @else if inquiry.denial.is_some() && is_partial {
                     li { "it is the one matching request among the records that could be searched" }
                 }
