@@ -9,9 +9,10 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from botocore.exceptions import ClientError
 
 from harness import drills, identities, settings
-from harness.clients import gateway, key_state, multi_region_key, wait_primary
+from harness.clients import gateway, key_state, multi_region_key, node, wait_primary
 from harness.cluster import Cluster, meridian, wait_until
 from harness.fixtures import serve
 from harness.guest import views
@@ -179,7 +180,38 @@ def test_an_application_that_does_not_start_leaves_no_iam_user(
 
 
 @pytest.mark.slow
-def test_keys_in_use_are_kept_and_an_incomplete_failback_fails(user: User, tmp_path: pathlib.Path) -> None:
+def test_the_key_of_an_unanswered_request_is_found(user: User) -> None:
+    before = user.state()
+    keys = user.all_keys()
+    lost = {"probe": {"at": f"{THIRD}/1", "call": "create-key", "expect": "not-served"}}
+    file = drills.write_drill(user.store.parent, {"disk-hang": THIRD}, lost, {"disk-free": THIRD}, load=LOAD)
+    done = user.drill(file, "--json")
+    assert done.returncode == 0, drills.why(done)
+    new = [gateway(user.cluster, region).describe_key(KeyId=key) for region, key in user.all_keys() - keys]
+    assert "probe of a drill" in [it["KeyMetadata"]["Description"] for it in new]
+    user.assert_restored(before)
+
+
+def assert_closed(cluster: Cluster, region: str, key: str) -> None:
+    blob = gateway(cluster, region).encrypt(KeyId="alias/orders", Plaintext=b"x")["CiphertextBlob"]
+    policy = json.dumps({"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "*", "Resource": "*"}]})
+    requests = {
+        "encrypt": {"KeyId": key, "Plaintext": b"x"},
+        "generate_data_key": {"KeyId": key, "NumberOfBytes": 32},
+        "generate_data_key_pair_without_plaintext": {"KeyId": key, "KeyPairSpec": "ECC_NIST_P256"},
+        "re_encrypt": {"CiphertextBlob": blob, "DestinationKeyId": key},
+        "create_alias": {"AliasName": "alias/adopted", "TargetKeyId": key},
+        "update_alias": {"AliasName": "alias/orders", "TargetKeyId": key},
+        "put_key_policy": {"KeyId": key, "Policy": policy},
+    }
+    for kms in (gateway(cluster, region), node(cluster, region, 1)):
+        for operation, parameters in requests.items():
+            with pytest.raises(ClientError, match="explicit deny"):
+                getattr(kms, operation)(**parameters)
+
+
+@pytest.mark.slow
+def test_no_other_client_uses_its_keys_and_an_incomplete_failback_fails(user: User, tmp_path: pathlib.Path) -> None:
     cluster = user.cluster
     pinned = multi_region_key(cluster, HOME, OTHER)
     earlier = user.all_keys()
@@ -188,17 +220,17 @@ def test_keys_in_use_are_kept_and_an_incomplete_failback_fails(user: User, tmp_p
     file = drills.write_drill(tmp_path, *LOSS, *back, wait, load=LOAD)
     with drills.Running(tmp_path / "store", file, "--allow-commands", *drills.on(cluster)) as running:
         running.until("step 5 of 5")
-        used, named, unused = (key for region, key in user.all_keys() - earlier if region == THIRD)
-        kms = gateway(cluster, THIRD)
-        kms.encrypt(KeyId=used, Plaintext=b"x")
-        kms.create_alias(AliasName="alias/adopted", TargetKeyId=named)
+        own = user.all_keys() - earlier
+        assert len(own) > len(settings.REGIONS)
+        for region, key in own:
+            assert_closed(cluster, region, key)
         # A replica that is pending deletion cannot become the primary.
         wait_primary(gateway(cluster, HOME), pinned, OTHER)
         gateway(cluster, HOME).schedule_key_deletion(KeyId=pinned)
         (tmp_path / "go").touch()
         code, printed = running.end()
     assert code == 1 and "PASSED" in printed, printed
-    assert [key_state(kms, it) for it in (used, named, unused)] == ["Enabled", "Enabled", "PendingDeletion"]
+    assert {key_state(gateway(cluster, region), key) for region, key in own & user.all_keys()} == {"PendingDeletion"}
     [command] = [line for line in printed.splitlines() if line.startswith("  meridian key promote")]
     gateway(cluster, HOME).cancel_key_deletion(KeyId=pinned)
     meridian(*command.partition("#")[0].split()[1:])

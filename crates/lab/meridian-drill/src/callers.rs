@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{interrupt, observer::Observer};
+use crate::{guard, interrupt, observer::Observer};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(50);
@@ -44,6 +44,8 @@ pub struct Callers {
     pub observer: Arc<Observer>,
     /// False for those who ask again and again until something is so.
     counted: bool,
+    /// Whether the keys that they create are closed to other clients.
+    is_guarded: bool,
 }
 
 impl Callers {
@@ -69,7 +71,13 @@ impl Callers {
             by_region: Arc::new(by_region),
             observer,
             counted: true,
+            is_guarded: false,
         }
+    }
+
+    /// The same, whose keys are closed to other clients if `is_guarded`.
+    pub fn guarded(self, is_guarded: bool) -> Self {
+        Self { is_guarded, ..self }
     }
 
     /// The same, whose failures are expected and not counted.
@@ -85,7 +93,7 @@ impl Callers {
         &self,
         region: &Region,
         operation: &'static str,
-        body: Value,
+        mut body: Value,
     ) -> Result<Value, CallFailure> {
         let Some(client) = self.by_region.get(region) else {
             let message = format!("the drill has no client for `{region}`");
@@ -95,6 +103,9 @@ impl Callers {
                 message,
             });
         };
+        if self.is_guarded {
+            guard::add(operation, &mut body);
+        }
         // A signal between the request and its response would leave a key that nobody knows.
         let deferral = match operation {
             "CreateKey" | "ReplicateKey" => Some(interrupt::defer().await),

@@ -448,7 +448,7 @@ fn rotations(key: &str) -> Subject {
     }
 }
 
-fn policy(sid: &str, account: &str) -> String {
+pub(crate) fn policy(sid: &str, account: &str) -> String {
     let statement = json!({
         "Sid": sid,
         "Effect": "Allow",

@@ -176,10 +176,16 @@ impl Ground {
     pub fn callers(&self, regions: &[Region], observer: Arc<Observer>) -> Callers {
         match self {
             Self::Local(environment) => {
-                Callers::new(&environment.cluster().endpoint(), regions, observer)
+                self.callers_at(&environment.cluster().endpoint(), regions, observer)
             }
             Self::Site(plan) => Callers::of_site(plan.site().clients(), observer),
         }
+    }
+
+    /// Clients of these Regions at a local cluster's gateway or node.
+    pub fn callers_at(&self, url: &str, regions: &[Region], observer: Arc<Observer>) -> Callers {
+        let outlives_drill = matches!(self, Self::Local(it) if !it.is_temporary());
+        Callers::new(url, regions, observer).guarded(outlives_drill)
     }
 
     /// Returns the environment in which a user's command reaches these Regions.

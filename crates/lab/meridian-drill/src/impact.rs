@@ -31,7 +31,7 @@ pub(crate) fn changes(
         None => place.to_string(),
     };
     let keys = (definition.load.keys.max(1) + 1 + regions) * runs as usize;
-    let mut changes = vec![format!("Creates {keys} keys, and uses and changes them.")];
+    let mut changes = vec![format!("Creates {keys} keys that only it can use.")];
     for (purpose, command) in definition.application.commands() {
         changes.push(describe_command(&format!("{purpose} command"), command));
     }

@@ -30,6 +30,7 @@ pub mod failover;
 pub mod figures;
 pub mod glossary;
 pub mod ground;
+mod guard;
 pub mod history;
 pub mod html;
 mod impact;

@@ -85,7 +85,6 @@ impl SeenCall {
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
         struct Input {
-            #[serde(alias = "TargetKeyId")]
             key_id: String,
         }
         let short = |text: &str| text.chars().take(MAX_TEXT_CHARS).collect::<String>();

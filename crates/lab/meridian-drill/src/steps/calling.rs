@@ -89,7 +89,8 @@ impl Context<'_> {
                 let found = cluster.nodes().find(|(key, _)| nodes.first() == Some(key));
                 let (key, plan) = found.ok_or_else(|| StepError::NoNode(probe.at.clone()))?;
                 let endpoint = format!("http://{}", plan.api());
-                (key.to_string(), Callers::new(&endpoint, one, observer))
+                let callers = self.environment.callers_at(&endpoint, one, observer);
+                (key.to_string(), callers)
             }
         };
         Ok(Called {
