@@ -6,6 +6,7 @@ import datetime
 import hashlib
 import json
 import random
+import shutil
 import subprocess
 import threading
 import time
@@ -266,13 +267,19 @@ def test_what_has_become_of_a_seeds_keys_never_ends_a_later_start(emulation, bin
         assert "in another account" in emulation.log()
     seed.write_text(other)
     with emulation.ready(**variables) as process:
-        assert "names another key" in emulation.log() and round_trip(caller(8080)("kms"), "alias/orders") == key
+        assert round_trip(caller(8080)("kms"), "alias/orders") != key == round_trip(caller(8080)("kms"), key)
         wipe = ["local", "down", "--wipe", "--confirm=meridian", "--data-dir", emulation.home / "volume/meridian"]
         subprocess.run([binary, *wipe], check=True)
         process.wait(60)
     emulation.write("volume/meridian/supervisor.lock", "")
     with emulation.ready(**variables):
-        assert round_trip(caller(8080)("kms"), "alias/orders") != key
+        assert KEY_ID not in key_ids(caller(8080)("kms"))
+    seed.write_text(other.replace("5a", "5b"))
+    with emulation.starting(**variables) as process:
+        assert process.wait(60) != 0 and "delete the folder `meridian`" in emulation.log()
+    shutil.rmtree(emulation.home / "volume/meridian")
+    with emulation.ready(**variables):
+        round_trip(caller(8080)("kms"), "alias/orders")
 
 
 def test_an_edit_of_enabled_applies_once_to_a_key_that_is_kept(emulation):

@@ -200,8 +200,8 @@ def test_an_edit_of_a_seed_file_is_obeyed_or_refused(binary, tmp_path):
         seed.write_text(f'{first}material = "{MATERIAL}"\n')
         refused = cluster.local("up", "--detach", "--seed", seed, check=False)
         assert refused.returncode and "`material` has changed" in refused.stderr
-        seed.write_text(first.replace("same", "edited") + '[[key]]\naliases = ["alias/b", "alias/a"]\n')
-        assert f"`alias/a` in {HOME} names another key" in cluster.local("up", "--detach", "--seed", seed).stderr
+        seed.write_text(first.replace("same", "edited") + '[[key]]\naliases = ["alias/b"]\n')
+        cluster.up("--seed", seed)
         assert kms(cluster).describe_key(KeyId=SEEDED)["KeyMetadata"]["Description"] == "edited"
     finally:
         cluster.end()
@@ -234,10 +234,9 @@ def test_a_moved_alias_edits_no_other_key_and_a_reset_does_not_hide_an_edit(bina
         cluster.end()
 
 
-def test_a_seed_disables_its_key_again_after_a_reset_to_before_the_seed(binary, tmp_path):
-    cluster, seed, key = Cluster(tmp_path / "data", regions=(HOME,), nodes=1), tmp_path / "seed.yaml", str(uuid.uuid4())
-    entry = {"Metadata": {"KeyId": key, "Enabled": False}, "BackingKeys": ["37" * 32]}
-    seed.write_text(json.dumps({"Keys": {"Symmetric": {"Aes": [entry]}}}))
+def test_a_seed_describes_its_key_again_after_a_reset_to_before_the_seed(binary, tmp_path):
+    cluster, seed, key = Cluster(tmp_path / "data", regions=(HOME,), nodes=1), tmp_path / "seed.toml", str(uuid.uuid4())
+    seed.write_text(f'[[key]]\nid = "{key}"\ndescription = "seeded"\n')
     try:
         cluster.up()
         kms(cluster).create_key(Tags=[{"TagKey": "_custom_id_", "TagValue": key}])
@@ -245,7 +244,7 @@ def test_a_seed_disables_its_key_again_after_a_reset_to_before_the_seed(binary, 
         for _ in range(2):
             cluster.down()
             cluster.up("--seed", seed)
-            assert kms(cluster).describe_key(KeyId=key)["KeyMetadata"]["KeyState"] == "Disabled"
+            assert kms(cluster).describe_key(KeyId=key)["KeyMetadata"]["Description"] == "seeded"
             cluster.local("reset", "--confirm", "data")
     finally:
         cluster.end()

@@ -5,8 +5,8 @@ mod ignored;
 mod local_kms;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use kms_client::KmsClient;
-use kms_config::policy_document;
+use kms_client::{CallFailure, KeyMetadata, KmsClient};
+use kms_config::{policy_document, yaml::items};
 use kms_os::{
     error::damaged,
     file::{private_dir, read_text_file, replace_private},
@@ -15,11 +15,10 @@ use kms_os::{
 use kms_types::{EncryptionAlgorithm, KeySpec, Region};
 pub use meridian_services::fixing_tags::ID_TAG;
 use meridian_services::fixing_tags::MATERIAL_TAG;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{
-    collections::BTreeMap,
-    io,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -47,7 +46,8 @@ const FIXED_FIELDS: [&str; 7] = [
     "Origin",
     "NextKeyRotation",
 ];
-const REMEDY: &str = "to start over from the seed file, run `meridian local down --wipe`";
+const REMEDY: &str = "to start over, run `meridian local down --wipe`, or if it is `meridian local \
+    emulate`, stop it and delete the folder `meridian` in the directory that keeps its keys";
 
 /// What the file says.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -56,6 +56,8 @@ pub struct Seed {
     /// The keys, made in their order.
     #[serde(default, rename = "key")]
     pub keys: Vec<SeedKey>,
+    #[serde(skip)]
+    path: PathBuf,
     #[serde(skip)]
     is_local_kms: bool,
     #[serde(skip)]
@@ -128,6 +130,7 @@ impl Seed {
             path: path.to_owned(),
             text: Vec::from_iter([reason].into_iter().chain(odd_space.clone())).join("; "),
         })?;
+        seed.path = path.to_owned();
         for policy in seed.keys.iter_mut().filter_map(|it| it.policy.as_mut()) {
             *policy = policy_document(policy);
         }
@@ -167,8 +170,8 @@ impl Seed {
         self
     }
 
-    /// Makes what is not there yet: a key by its id, or by its first alias. An existing key
-    /// gets what has been edited in the file since, or the result is an error.
+    /// Creates what is missing, and obeys what has been edited in the file since the last start.
+    /// An edit that cannot be obeyed is an error.
     pub async fn apply(&self, dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
         self.apply_as(ACCESS_KEY_ID, dir, cluster).await
     }
@@ -180,11 +183,27 @@ impl Seed {
         dir: &DataDir,
         cluster: &Cluster,
     ) -> Result<(), Error> {
-        for key in &self.keys {
-            match key.make(key_id, dir, cluster).await {
+        let mut seeder = Seeder {
+            path: &self.path,
+            key_id,
+            dir,
+            cluster,
+            records: BTreeMap::new(),
+        };
+        for name in record_names(dir) {
+            let path = dir.aws().join(&name);
+            let bytes = kms_os::file::read(&path).map_err(io_error("read", &path))?;
+            let record = serde_json::from_slice(&bytes).map_err(damaged(&path))?;
+            seeder.records.insert(name, record);
+        }
+        let entries = seeder.entries(&self.keys)?;
+        seeder.apply_removals(&entries).await?;
+        for (key, entry) in self.keys.iter().zip(entries) {
+            let is_applied = seeder.records.iter().any(|it| it.1.covers(it.0, &entry));
+            match seeder.apply(key, entry).await {
                 // Since then, the user may have deleted the key, locked it or changed the account.
                 Err(Error::Seed(SeedError::Call { name, error }))
-                    if error.status == 400 && key.has_persisted(dir) =>
+                    if error.status == 400 && is_applied =>
                 {
                     kms_os::say_err!(
                         "meridian: warning: an earlier start has seeded the key {name}, and this one cannot \
@@ -198,197 +217,313 @@ impl Seed {
     }
 }
 
-impl SeedKey {
-    fn has_persisted(&self, dir: &DataDir) -> bool {
-        // Without an id, the record's name is not known, and any record must do.
-        let ending = format!("{}.json", self.id.as_deref().unwrap_or_default());
-        let mut records = std::fs::read_dir(dir.aws()).into_iter().flatten().flatten();
-        dir.persistence_marker().exists()
-            && records.any(|it| {
-                it.file_name()
-                    .to_str()
-                    .is_some_and(|it| it.starts_with("seed-") && it.ends_with(&ending))
-            })
+/// An entry of the file as it was applied. Edits are found by comparing with this, and not with
+/// the key: its material cannot be read, and clients may have changed the rest on purpose.
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(default)]
+struct SeedRecord {
+    /// Empty in the record of an earlier release, which has only `entry` and `digests`.
+    account: String,
+    /// The id in the file, or else the first alias.
+    entry: String,
+    id: String,
+    /// The primary's comes first.
+    regions: Vec<Region>,
+    aliases: Vec<String>,
+    /// Empty until the key is complete.
+    #[serde(flatten)]
+    digests: BTreeMap<String, String>,
+}
+
+impl SeedRecord {
+    fn file(&self) -> String {
+        let region = self.regions.first().map_or("", Region::as_str);
+        format!("seed-{region}-{}.json", self.id)
     }
 
-    async fn make(&self, key_id: &str, dir: &DataDir, cluster: &Cluster) -> Result<(), Error> {
-        let first = || {
-            cluster
-                .data_regions()
-                .next()
-                .map(|region| region.name.clone())
-        };
-        let Some(region) = self.region.clone().or_else(first) else {
-            return Ok(());
-        };
-        let name = self.id.as_deref().map(str::to_lowercase);
-        let name = name.or_else(|| self.aliases.first().cloned());
-        let name = name.ok_or(SeedError::Nameless)?;
-        let failed = |error| SeedError::Call {
-            name: name.clone(),
-            error,
-        };
-        let kms = client_as(key_id, &cluster.endpoint(), &region, CALL_TIMEOUT);
-        let known = kms.describe_key(&name).await;
-        let is_new = known.is_err();
-        let metadata = match known {
-            Ok(known) => known,
-            Err(error) if error.code == "NotFoundException" => {
-                kms.create_key(self.request()).await.map_err(failed)?
-            }
-            Err(error) => return Err(failed(error).into()),
-        };
-        let id = metadata.key_id.as_str();
-        let state = metadata.key_state.as_str();
-        // The record comes last, so without it an earlier start was cut short.
-        let is_unfinished = state == "PendingImport" || self.is_disabled && state == "Enabled";
-        let is_new = is_new || is_unfinished && !record_path(dir, &region, id).exists();
-        if is_new {
-            self.complete(&kms, id).await.map_err(failed)?;
-        }
-        // A key without material has no such switch.
-        if is_new && self.is_disabled && (state == "Enabled" || self.material.is_some()) {
-            kms.call("DisableKey", json!({ "KeyId": id }))
-                .await
-                .map_err(failed)?;
-        }
-        if state.ends_with("Deletion") {
-            kms_os::say_err!("meridian: key {id} of the seed file is pending deletion; {REMEDY}");
-            return Ok(());
-        }
-        let record = record_path(dir, &region, id);
-        if is_new || self.apply_edits(&kms, &record, id, state).await? {
-            private_dir(&dir.aws())?;
-            replace_private(&record, json!(self.digests()).to_string().as_bytes())?;
-        }
-        for replica in &self.replicas {
-            let request = self.replica_request(id, replica);
-            allow_existing(kms.call("ReplicateKey", request).await).map_err(failed)?;
-        }
-        for region in &self.replicas {
-            let kms = client_as(key_id, &cluster.endpoint(), region, CALL_TIMEOUT);
-            enabled(&kms, id).await.map_err(failed)?;
-        }
-        for region in std::iter::once(&region).chain(&self.replicas) {
-            let kms = client_as(key_id, &cluster.endpoint(), region, CALL_TIMEOUT);
-            for alias in &self.aliases {
-                let request = json!({ "AliasName": alias, "TargetKeyId": id });
-                let created = kms.call("CreateAlias", request).await;
-                let existed = created.is_err();
-                allow_existing(created).map_err(failed)?;
-                if existed {
-                    warn_of_other_target(&kms, region, alias, id).await;
+    fn regional_aliases(&self) -> impl Iterator<Item = (&Region, &String)> {
+        let pairs = |region| self.aliases.iter().map(move |alias| (region, alias));
+        self.regions.iter().flat_map(pairs)
+    }
+
+    /// Returns whether `new` asks for nothing beyond this record, whose name is `file`.
+    fn covers(&self, file: &str, new: &Self) -> bool {
+        let is_legacy = self.account.is_empty();
+        let is_larger =
+            new.aliases.len() > self.aliases.len() || new.regions.len() > self.regions.len();
+        let is_same_key = file == new.file() || is_legacy && new.id.is_empty();
+        is_same_key && self.digests == new.digests && (is_legacy || !is_larger)
+    }
+}
+
+struct Seeder<'a> {
+    path: &'a Path,
+    key_id: &'a str,
+    dir: &'a DataDir,
+    cluster: &'a Cluster,
+    /// By the names of their files.
+    records: BTreeMap<String, SeedRecord>,
+}
+
+impl Seeder<'_> {
+    /// Returns the records that the keys are to have. An id is empty while it is unknown.
+    fn entries(&self, keys: &[SeedKey]) -> Result<Vec<SeedRecord>, Error> {
+        let mut entries = Vec::new();
+        let mut listed = BTreeSet::new();
+        let first = self.cluster.data_regions().next().map(|it| &it.name);
+        for key in keys {
+            let id = key.id.as_deref().map(str::to_lowercase);
+            let regions = key.region.iter().chain(first).take(1).chain(&key.replicas);
+            for name in BTreeSet::from_iter(key.aliases.iter().chain(&id)) {
+                if regions.clone().any(|it| !listed.insert((it, name.clone()))) {
+                    return Err(self.refusal(format!("two keys have {name:?}; remove it from one")));
                 }
             }
+            let entry = id.as_ref().or(key.aliases.first());
+            entries.push(SeedRecord {
+                account: self.key_id.to_owned(),
+                entry: entry.ok_or(SeedError::Nameless)?.clone(),
+                id: id.unwrap_or_default(),
+                regions: regions.cloned().collect(),
+                aliases: key.aliases.clone(),
+                digests: key.digests(),
+            });
+        }
+        // An entry without an id keeps the key of its first alias, or else of any other.
+        let mut taken = BTreeSet::from_iter(entries.iter().map(|it| it.entry.clone()));
+        for new in entries.iter_mut().filter(|it| it.id.is_empty()) {
+            let free = self.records.values().filter(|old| {
+                old.account == new.account
+                    && old.regions.first() == new.regions.first()
+                    && !taken.contains(&old.id)
+            });
+            let is_renamed = |old: &&SeedRecord| {
+                !taken.contains(&old.entry) && old.aliases.iter().any(|it| new.aliases.contains(it))
+            };
+            let same = free.clone().filter(|old| old.entry == new.entry);
+            if let Some(old) = same.chain(free.filter(is_renamed)).next() {
+                new.id.clone_from(&old.id);
+                taken.insert(old.id.clone());
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Deletes the aliases that each key has lost. Only a client deletes a key or a replica.
+    async fn apply_removals(&mut self, entries: &[SeedRecord]) -> Result<(), Error> {
+        let mut records = self.records.clone();
+        records.retain(|_, it| it.account == self.key_id);
+        for (file, mut old) in records {
+            let new = entries.iter().find(|it| it.file() == file);
+            let exists = |region: &Region| self.cluster.region(region).is_some();
+            let mut regions = old.regions.iter().filter(|it| exists(it));
+            if new.is_some_and(|new| regions.any(|it| !new.regions.contains(it))) {
+                return Err(self.edit_refusal("replicas", &old.id));
+            }
+            let is_kept = |alias: &String| new.is_some_and(|it| it.aliases.contains(alias));
+            for (region, alias) in old
+                .regional_aliases()
+                .filter(|it| exists(it.0) && !is_kept(it.1))
+            {
+                let kms = self.client(region);
+                let target = find(&kms, alias).await?;
+                if target.is_some_and(|it| it.key_id == old.id) {
+                    call(&kms, "DeleteAlias", json!({ "AliasName": alias }), alias).await?;
+                }
+            }
+            old.aliases.retain(is_kept);
+            self.save(file, old)?;
         }
         Ok(())
     }
 
-    /// Sets what CreateKey cannot.
-    async fn complete(&self, kms: &KmsClient, id: &str) -> Result<(), kms_client::CallFailure> {
-        if self.rotates {
-            kms.call("EnableKeyRotation", json!({ "KeyId": id }))
-                .await?;
-        }
-        let Some(material) = self.material.as_ref().filter(|_| self.is_external) else {
+    async fn apply(&mut self, key: &SeedKey, mut new: SeedRecord) -> Result<(), Error> {
+        let Some(region) = &new.regions.first().cloned() else {
             return Ok(());
         };
-        let spec = KeySpec::Rsa2048;
-        let algorithm = EncryptionAlgorithm::RsaesOaepSha256;
-        let request = json!({
-            "KeyId": id,
-            "WrappingAlgorithm": algorithm.as_str(),
-            "WrappingKeySpec": spec.as_str(),
+        let kms = self.client(region);
+        let found = self.find_key(&kms, &new).await?;
+        let plain = SeedRecord {
+            regions: vec![region.clone()],
+            aliases: Vec::new(),
+            digests: BTreeMap::new(),
+            ..new.clone()
+        };
+        // This tells a start that was cut short from a client that has taken the id.
+        if found.is_none() && key.id.is_some() && !self.records.contains_key(&new.file()) {
+            self.save(new.file(), plain.clone())?;
+        }
+        let is_new = found.is_none();
+        let metadata = match found {
+            Some(found) => found,
+            None => kms
+                .create_key(key.request())
+                .await
+                .map_err(failed(&new.entry))?,
+        };
+        let id = &metadata.key_id;
+        let earlier = new.file();
+        new.id.clone_from(id);
+        let known = self.records.get(&new.file()).or(self.records.get(&earlier));
+        let mut old = known.cloned().unwrap_or(SeedRecord {
+            // A client's key counts as that of an entry without any settings.
+            digests: SeedKey::default().digests(),
+            ..plain
         });
-        let parameters = kms.call("GetParametersForImport", request).await?;
-        let wrapped = parameters.get("PublicKey").and_then(|key| {
-            let key = STANDARD.decode(key.as_str()?).ok()?;
-            let material = STANDARD.decode(material).ok()?;
-            kms_crypto::rsa_oaep::encrypt(spec, &key, algorithm, &material).ok()
-        });
-        // KMS refuses the request if the material could not be wrapped.
-        let request = json!({
-            "KeyId": id,
-            "ImportToken": parameters.get("ImportToken"),
-            "EncryptedKeyMaterial": wrapped.map(|it| STANDARD.encode(it)),
-            "ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE",
-        });
-        kms.call("ImportKeyMaterial", request).await.map(drop)
+        old.id.clone_from(id);
+        // The new key replaces one that a client has deleted.
+        if earlier != new.file() && self.records.remove(&earlier).is_some() {
+            let path = self.dir.aws().join(earlier);
+            std::fs::remove_file(&path).map_err(io_error("remove", &path))?;
+        }
+        if is_new || old.digests.is_empty() {
+            key.complete(&kms, &metadata).await?;
+        } else {
+            self.apply_edits(key, &kms, &old, &metadata).await?;
+        }
+        if metadata.key_state.ends_with("Deletion") {
+            kms_os::say_err!("meridian: key {id} of the seed file is pending deletion; {REMEDY}");
+        }
+        old.digests.clone_from(&new.digests);
+        self.save(new.file(), old.clone())?;
+        for replica in &key.replicas {
+            let request = key.replica_request(id, replica);
+            create(&kms, "ReplicateKey", request, id).await?;
+        }
+        for region in &key.replicas {
+            enabled(&self.client(region), id).await?;
+        }
+        for (region, alias) in new.regional_aliases() {
+            let kms = self.client(region);
+            let request = json!({ "AliasName": alias, "TargetKeyId": id });
+            if !create(&kms, "CreateAlias", request.clone(), id).await?
+                && let Some(target) = find(&kms, alias).await?
+                && target.key_id != *id
+            {
+                let is_clients = match old.account.is_empty() {
+                    true => {
+                        *alias == new.entry || self.is_moved(&kms, alias, &target.key_id).await?
+                    }
+                    false => old.regions.contains(region) && old.aliases.contains(alias),
+                };
+                if is_clients {
+                    kms_os::say_err!(
+                        "meridian: a client has moved `{alias}` in {region} from key {id}"
+                    );
+                    continue;
+                }
+                // UpdateAlias would refuse a key of another type.
+                call(&kms, "DeleteAlias", json!({ "AliasName": alias }), id).await?;
+                call(&kms, "CreateAlias", request, id).await?;
+            }
+        }
+        self.save(new.file(), new)
     }
 
-    /// Compares with the entry that created the key, and not with the key: its material cannot be
-    /// read, and users may have changed the rest on purpose.
-    ///
-    /// Returns `false` if the key may belong to another entry.
+    async fn find_key(&self, kms: &KmsClient, new: &SeedRecord) -> Found {
+        if !new.id.is_empty() {
+            return find(kms, &new.id).await;
+        }
+        // Only the alias leads to the key, and a client may have moved it.
+        let Some(target) = find(kms, &new.entry).await? else {
+            return Ok(None);
+        };
+        let prefix = new.file().replace(".json", "");
+        let equal = self.records.iter().filter(|it| it.1.covers(it.0, new));
+        let equal = equal.filter_map(|it| it.0.strip_prefix(&prefix)?.strip_suffix(".json"));
+        match equal.min_by_key(|id| *id != target.key_id) {
+            Some(id) => find(kms, id).await,
+            None if self.records.values().any(|it| it.id == target.key_id) => Ok(None),
+            None => Ok(Some(target)),
+        }
+    }
+
+    /// Earlier releases recorded no aliases. But they gave one only to a seeded key, and never
+    /// updated it.
+    async fn is_moved(&self, kms: &KmsClient, alias: &str, target: &str) -> Result<bool, Error> {
+        let listed = call(kms, "ListAliases", json!({ "KeyId": target }), alias).await?;
+        let aliases = listed.get("Aliases").map(items).unwrap_or_default();
+        let own = aliases
+            .iter()
+            .find(|it| it.get("AliasName") == Some(&json!(alias)));
+        let is_updated = own.is_some_and(|it| it.get("LastUpdatedDate") != it.get("CreationDate"));
+        Ok(is_updated || !self.records.keys().any(|it| it.contains(target)))
+    }
+
     async fn apply_edits(
         &self,
+        key: &SeedKey,
         kms: &KmsClient,
-        record: &Path,
-        id: &str,
-        state: &str,
-    ) -> Result<bool, Error> {
-        let recorded: BTreeMap<String, String> = match kms_os::file::read(record) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(damaged(record))?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                kms_os::say_err!(
-                    "meridian: key {id} exists already, and may differ from the seed file; {REMEDY}"
-                );
-                return Ok(true);
-            }
-            Err(error) => return Err(io_error("read", record)(error)),
-        };
-        let digests = self.digests();
-        let is_edited = |field: &&str| recorded.get(*field) != digests.get(field);
-        // An entry without an id finds its key by an alias, which a client may have moved.
-        if is_edited(&"entry")
-            && digests
-                .keys()
-                .any(|field| *field != "entry" && is_edited(field))
-        {
-            kms_os::say_err!(
-                "meridian: the seed file's alias names key {id}, which differs from its entry; {REMEDY}"
-            );
-            return Ok(false);
-        }
-        let refused = |field| SeedError::Edited {
-            id: id.to_owned(),
-            field,
-        };
+        old: &SeedRecord,
+        metadata: &KeyMetadata,
+    ) -> Result<(), Error> {
+        let id = &metadata.key_id;
+        let digests = key.digests();
+        let is_edited = |field: &&str| old.digests.get(*field) != digests.get(*field);
         // A replica has a description of its own.
-        let shared = (!self.replicas.is_empty()).then_some("description");
-        if let Some(field) = FIXED_FIELDS.into_iter().chain(shared).find(is_edited) {
-            return Err(refused(field).into());
+        let shared = (!key.replicas.is_empty()).then_some("description");
+        let is_regional = shared.is_some() && metadata.multi_region != Some(true);
+        let fixed = FIXED_FIELDS.into_iter().chain(shared).find(is_edited);
+        if let Some(field) = fixed.or(is_regional.then_some("replicas")) {
+            return Err(self.edit_refusal(field, id));
         }
-        let (switch, opposite) = match self.is_disabled {
-            true => ("DisableKey", "Enabled"),
-            false => ("EnableKey", "Disabled"),
+        let (switch, state) = match key.is_disabled {
+            true => ("DisableKey", "Disabled"),
+            false => ("EnableKey", "Enabled"),
         };
-        let description = self.description.as_deref().unwrap_or_default();
-        for (field, operation, input) in [
-            ("Enabled", switch, json!({ "KeyId": id })),
-            (
-                "description",
-                "UpdateKeyDescription",
-                json!({ "KeyId": id, "Description": description }),
-            ),
-        ] {
-            let is_due = field != "Enabled" || state == opposite;
-            if is_edited(&field) && is_due {
-                kms.call(operation, input)
-                    .await
-                    .map_err(|error| match error.status {
-                        400 => refused(field),
-                        _ => SeedError::Call {
-                            name: id.to_owned(),
-                            error,
-                        },
-                    })?;
-            }
+        if is_edited(&"Enabled") && metadata.key_state != state {
+            call(kms, switch, json!({ "KeyId": id }), id).await?;
         }
-        Ok(true)
+        if is_edited(&"description") {
+            let text = key.description.as_deref().unwrap_or_default();
+            let input = json!({ "KeyId": id, "Description": text });
+            call(kms, "UpdateKeyDescription", input, id).await?;
+        }
+        Ok(())
     }
 
-    fn digests(&self) -> BTreeMap<&'static str, String> {
+    fn client(&self, region: &Region) -> KmsClient {
+        client_as(self.key_id, &self.cluster.endpoint(), region, CALL_TIMEOUT)
+    }
+
+    fn save(&mut self, file: String, record: SeedRecord) -> Result<(), Error> {
+        write_record(self.dir, &file, json!(record).to_string().as_bytes())?;
+        self.records.insert(file, record);
+        Ok(())
+    }
+
+    fn edit_refusal(&self, field: &str, id: &str) -> Error {
+        self.refusal(format!(
+            "`{field}` has changed for key {id}, which exists and cannot take it; undo the edit, or \
+             give the key another id; {REMEDY}"
+        ))
+    }
+
+    fn refusal(&self, text: String) -> Error {
+        let path = self.path.to_owned();
+        SeedError::File { path, text }.into()
+    }
+}
+
+impl SeedKey {
+    /// Sets what CreateKey cannot.
+    async fn complete(&self, kms: &KmsClient, key: &KeyMetadata) -> Result<(), Error> {
+        let id = &key.key_id;
+        if self.rotates {
+            call(kms, "EnableKeyRotation", json!({ "KeyId": id }), id).await?;
+        }
+        let material = self.material.as_ref();
+        if let Some(material) = material.filter(|_| key.key_state == "PendingImport") {
+            import(kms, id, material).await.map_err(failed(id))?;
+        }
+        // A key without material has no such switch.
+        if self.is_disabled && (key.key_state == "Enabled" || material.is_some()) {
+            call(kms, "DisableKey", json!({ "KeyId": id }), id).await?;
+        }
+        Ok(())
+    }
+
+    fn digests(&self) -> BTreeMap<String, String> {
         let fields = [
             ("material", json!(self.material)),
             ("spec", json!(self.spec)),
@@ -412,12 +547,7 @@ impl SeedKey {
         fields
             .into_iter()
             .chain(flags)
-            .chain(
-                self.id
-                    .is_none()
-                    .then(|| ("entry", json!(self.aliases.first()))),
-            )
-            .map(|(field, value)| (field, digest(value)))
+            .map(|(field, value)| (field.to_owned(), digest(value)))
             .collect()
     }
 
@@ -467,49 +597,95 @@ impl SeedKey {
 
 /// Copies the records of the applied entries, which belong to the keys of a snapshot.
 pub(crate) fn copy_records(from: &DataDir, to: &DataDir) -> Result<(), Error> {
-    let records = |dir: &DataDir| {
-        let entries = std::fs::read_dir(dir.aws()).into_iter().flatten().flatten();
-        entries.filter(|it| it.file_name().to_string_lossy().starts_with("seed-"))
-    };
-    for entry in records(to).filter(|it| !from.aws().join(it.file_name()).exists()) {
-        std::fs::remove_file(entry.path()).map_err(io_error("remove", &entry.path()))?;
+    // The snapshot of an earlier release lacks the directory, although it may have seeded keys.
+    let is_stale = |name: &String| from.aws().exists() && !from.aws().join(name).exists();
+    for path in record_names(to)
+        .filter(is_stale)
+        .map(|it| to.aws().join(it))
+    {
+        std::fs::remove_file(&path).map_err(io_error("remove", &path))?;
     }
-    for entry in records(from) {
-        let record = kms_os::file::read(&entry.path()).map_err(io_error("read", &entry.path()))?;
-        let copy = to.aws().join(entry.file_name());
-        // A reset seldom has to wait for this write.
-        if kms_os::file::read(&copy).ok().as_ref() != Some(&record) {
-            private_dir(&to.aws())?;
-            replace_private(&copy, &record)?;
-        }
+    private_dir(&to.aws())?;
+    for name in record_names(from) {
+        let path = from.aws().join(&name);
+        write_record(
+            to,
+            &name,
+            &kms_os::file::read(&path).map_err(io_error("read", &path))?,
+        )?;
     }
     Ok(())
 }
 
-fn record_path(dir: &DataDir, region: &Region, id: &str) -> PathBuf {
-    dir.aws().join(format!("seed-{region}-{id}.json"))
+fn record_names(dir: &DataDir) -> impl Iterator<Item = String> {
+    let files = std::fs::read_dir(dir.aws()).into_iter().flatten().flatten();
+    let names = files.filter_map(|it| it.file_name().into_string().ok());
+    names.filter(|it| it.starts_with("seed-") && it.ends_with(".json"))
 }
 
-type Called = Result<Value, kms_client::CallFailure>;
+fn write_record(dir: &DataDir, name: &str, record: &[u8]) -> Result<(), Error> {
+    let path = dir.aws().join(name);
+    // A start or a reset seldom has to wait for this write.
+    if !kms_os::file::read(&path).is_ok_and(|it| **it == *record) {
+        private_dir(&dir.aws())?;
+        replace_private(&path, record)?;
+    }
+    Ok(())
+}
 
-fn allow_existing(called: Called) -> Result<(), kms_client::CallFailure> {
-    match called {
-        Err(error) if error.code != "AlreadyExistsException" => Err(error),
-        _ => Ok(()),
+fn failed(name: &str) -> impl Fn(CallFailure) -> Error {
+    move |error| {
+        let name = name.to_owned();
+        SeedError::Call { name, error }.into()
     }
 }
 
-async fn warn_of_other_target(kms: &KmsClient, region: &Region, alias: &str, id: &str) {
-    match kms.describe_key(alias).await {
-        Ok(key) if key.key_id == id => {}
-        Ok(_) => kms_os::say_err!(
-            "meridian: `{alias}` in {region} names another key than {id}; {REMEDY}"
-        ),
-        Err(error) => kms_os::say_err!("meridian: cannot check `{alias}` in {region}: {error}"),
+type Found = Result<Option<KeyMetadata>, Error>;
+
+async fn find(kms: &KmsClient, name: &str) -> Found {
+    match kms.describe_key(name).await {
+        Err(error) if error.code == "NotFoundException" => Ok(None),
+        found => found.map(Some).map_err(failed(name)),
     }
 }
 
-async fn enabled(kms: &KmsClient, id: &str) -> Result<(), kms_client::CallFailure> {
+async fn call(kms: &KmsClient, action: &str, input: Value, name: &str) -> Result<Value, Error> {
+    kms.call(action, input).await.map_err(failed(name))
+}
+
+/// Returns `false` if it exists already.
+async fn create(kms: &KmsClient, action: &str, input: Value, name: &str) -> Result<bool, Error> {
+    match kms.call(action, input).await {
+        Err(error) if error.code == "AlreadyExistsException" => Ok(false),
+        created => created.map(|_| true).map_err(failed(name)),
+    }
+}
+
+async fn import(kms: &KmsClient, id: &str, material: &str) -> Result<(), CallFailure> {
+    let spec = KeySpec::Rsa2048;
+    let algorithm = EncryptionAlgorithm::RsaesOaepSha256;
+    let request = json!({
+        "KeyId": id,
+        "WrappingAlgorithm": algorithm.as_str(),
+        "WrappingKeySpec": spec.as_str(),
+    });
+    let parameters = kms.call("GetParametersForImport", request).await?;
+    let wrapped = parameters.get("PublicKey").and_then(|key| {
+        let key = STANDARD.decode(key.as_str()?).ok()?;
+        let material = STANDARD.decode(material).ok()?;
+        kms_crypto::rsa_oaep::encrypt(spec, &key, algorithm, &material).ok()
+    });
+    // KMS refuses the request if the material could not be wrapped.
+    let request = json!({
+        "KeyId": id,
+        "ImportToken": parameters.get("ImportToken"),
+        "EncryptedKeyMaterial": wrapped.map(|it| STANDARD.encode(it)),
+        "ExpirationModel": "KEY_MATERIAL_DOES_NOT_EXPIRE",
+    });
+    kms.call("ImportKeyMaterial", request).await.map(drop)
+}
+
+async fn enabled(kms: &KmsClient, id: &str) -> Result<(), Error> {
     let waits = async {
         loop {
             // Not found until the Region has the key's record.
@@ -521,7 +697,7 @@ async fn enabled(kms: &KmsClient, id: &str) -> Result<(), kms_client::CallFailur
             tokio::time::sleep(POLL).await;
         }
     };
-    let late = |_| kms_client::CallFailure {
+    let late = |_| CallFailure {
         status: 0,
         code: "Timeout".into(),
         message: format!(
@@ -532,6 +708,7 @@ async fn enabled(kms: &KmsClient, id: &str) -> Result<(), kms_client::CallFailur
     tokio::time::timeout(REPLICA_TIMEOUT, waits)
         .await
         .map_err(late)
+        .map_err(failed(id))
 }
 
 #[cfg(test)]

@@ -1,0 +1,124 @@
+"""Each edit of a seed file is obeyed or ends the start. What clients have changed stays."""
+
+import json
+import uuid
+
+import pytest
+
+from harness import clients, settings
+from harness.cluster import Cluster, wait_until
+
+HOME, SECOND = settings.REGIONS[:2]
+ONE, TWO, OWN = (str(uuid.UUID(int=n)) for n in range(1, 4))
+
+
+class Project:
+    def __init__(self, home, regions):
+        self.cluster, self.seed = Cluster(home / "data", regions=regions, nodes=1), home / "seed.toml"
+        self.is_up = False
+
+    def prepare(self, keys):
+        if self.is_up:
+            self.cluster.down()
+        self.is_up = False
+        tables = ("".join(f"{name} = {json.dumps(value)}\n" for name, value in key.items()) for key in keys)
+        self.seed.write_text("".join(f"[[key]]\n{table}" for table in tables))
+
+    def start(self, *keys):
+        self.prepare(keys)
+        self.cluster.up("--seed", self.seed)
+        self.is_up = True
+        return self.targets()
+
+    def refusal(self, *keys):
+        self.prepare(keys)
+        done = self.cluster.local("up", "--detach", "--seed", self.seed, check=False)
+        assert done.returncode, done.stderr
+        return done.stderr
+
+    def kms(self, region=HOME):
+        return clients.gateway(self.cluster, region)
+
+    def targets(self, region=HOME):
+        aliases = self.kms(region).list_aliases()["Aliases"]
+        return {it["AliasName"].removeprefix("alias/"): it["TargetKeyId"] for it in aliases if "TargetKeyId" in it}
+
+    def move(self, alias, key):
+        self.kms().update_alias(AliasName=f"alias/{alias}", TargetKeyId=key)
+
+    def make_records_old(self):
+        """Leaves the fields that 57ab45ca wrote."""
+        for path in self.cluster.data_dir.glob("aws/seed-*.json"):
+            record = json.loads(path.read_text())
+            fields = ("material", "spec", "usage", "description", "policy", "tags")
+            path.write_text(json.dumps({name: record[name] for name in fields}))
+
+
+@pytest.fixture
+def project(binary, tmp_path, request):
+    project = Project(tmp_path, getattr(request, "param", (HOME,)))
+    yield project
+    project.cluster.end()
+
+
+def key(names, **fields):
+    return {"aliases": [f"alias/{name}" for name in names]} | fields
+
+
+def test_an_alias_follows_the_last_one_who_has_changed_it(project):
+    project.start(key("abc", id=ONE), key("", id=TWO))
+    project.move("b", TWO)
+    assert project.start(key("b", id=ONE), key("a", id=TWO)) == {"a": TWO, "b": TWO}
+    project.move("a", ONE)
+    assert project.start(key("b", id=ONE), key("a", id=TWO)) == {"a": ONE, "b": TWO}
+    assert project.start(key("a", id=ONE)) == {"a": ONE, "b": TWO}
+    mac = key("ab", id=OWN, spec="HMAC_256", usage="GENERATE_VERIFY_MAC")
+    assert project.start(mac) == {"a": OWN, "b": OWN}
+    assert project.start(key("a", id=ONE)) == {"a": ONE}
+
+
+def test_an_entry_without_an_id_keeps_its_key(project):
+    first = project.start(key("ab"), key("x"))
+    assert project.start(key("cb"), key("x")) == {"c": first["a"], "b": first["a"], "x": first["x"]}
+    project.move("c", first["x"])
+    split = project.start(key("b"), key("c", description="edited"), key("x"))
+    assert split["c"] == first["x"] and split["b"] not in first.values()
+    assert project.kms().describe_key(KeyId=first["a"])["KeyMetadata"]["Description"] == "edited"
+
+
+@pytest.mark.parametrize("project", [(HOME, SECOND)], indirect=True)
+def test_what_cannot_be_obeyed_ends_the_start(project):
+    project.start(key("ab", replicas=[SECOND]), key("x"))
+    project.kms().create_key(Tags=[{"TagKey": "_custom_id_", "TagValue": OWN}])
+    kept = key("a", replicas=[SECOND])
+    assert "`replicas` has changed" in project.refusal(key("a"), key("x"))
+    assert "`replicas` has changed" in project.refusal(kept, key("x", replicas=[SECOND]))
+    assert 'two keys have "alias/a"' in project.refusal(kept, key("xa"))
+    assert "`material` has changed" in project.refusal(kept, key("x"), key("", id=OWN, material="A" * 43 + "="))
+    assert project.start(kept, key("x"))["a"] == project.targets(SECOND)["a"]
+    assert list(project.targets(SECOND)) == ["a"]
+
+
+def test_only_an_edit_for_a_key_that_is_pending_deletion_ends_the_start(project):
+    project.start(key("a", id=ONE))
+    project.kms().schedule_key_deletion(KeyId=ONE)
+    assert "pending deletion" in project.refusal(key("ab", id=ONE))
+    assert project.start(key("a", id=ONE)) == {"a": ONE}
+
+
+def test_the_records_of_an_earlier_release_tell_an_edit_from_a_clients_change(project):
+    drawn = [key("x", description="x"), key("y", description="y")]
+    first = project.start(key("ab", id=ONE), key("", id=TWO), *drawn)
+
+    def move_later():
+        project.move("b", TWO)
+        [alias] = project.kms().list_aliases(KeyId=TWO)["Aliases"]
+        return alias["LastUpdatedDate"] != alias["CreationDate"]
+
+    wait_until(move_later, "the Region's time has advanced")
+    project.move("x", first["y"])
+    project.make_records_old()
+    expected = first | {"a": TWO, "b": TWO, "x": first["y"]}
+    for _ in range(2):
+        assert project.start(key("b", id=ONE), key("a", id=TWO), *drawn) == expected
+    assert project.kms().describe_key(KeyId="alias/y")["KeyMetadata"]["Description"] == "y"
