@@ -4,7 +4,9 @@ is eu-west-1, while the cluster's first is us-east-1."""
 import os
 import subprocess
 import sys
+from collections.abc import Iterator
 from typing import Any
+from unittest import mock
 
 import boto3
 import pytest
@@ -13,6 +15,8 @@ from pytest_meridian import Chaos, Cluster
 
 CHILD = [sys.executable, "-c", "import boto3; boto3.client('kms').list_keys()"]
 EARLY = boto3.client("kms")
+with mock.patch.dict(os.environ, AWS_REGION="eu-west-1"):
+    IMPORTED_REGION = os.environ["AWS_REGION"]
 APPLICATIONS = {
     "default": lambda: boto3.client("kms").list_keys(),
     "variable": lambda: boto3.client("kms", os.environ["AWS_REGION"]).list_keys(),
@@ -33,8 +37,31 @@ def test_an_early_client_has_the_shells_region(kms_chaos: Chaos) -> None:
     EARLY.list_keys()
 
 
+def test_a_region_that_was_read_at_import(kms_chaos: Chaos, kms_client: Any) -> None:
+    """Set AWS_DEFAULT_REGION"""
+    kms_chaos.fail_calls(region="us-east-1", error="NotFoundException")
+    with pytest.raises(Exception, match="NotFound"):
+        kms_client().list_keys()
+    boto3.client("kms", region_name=IMPORTED_REGION).list_keys()
+
+
+def test_a_failover_to_that_region(kms_chaos: Chaos) -> None:
+    kms_chaos.fail_calls(region="us-east-1", error="NotFoundException")
+    with pytest.raises(Exception, match="NotFound"):
+        boto3.client("kms", "us-east-1").list_keys()
+    boto3.client("kms", IMPORTED_REGION).list_keys()
+
+
+def test_the_same_region_by_choice(kms_chaos: Chaos, kms_client: Any) -> None:
+    assert type(IMPORTED_REGION) is str
+    kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
+    boto3.client("kms", "eu-west-1").list_keys()
+    kms_client(IMPORTED_REGION).list_keys()
+
+
 def test_explicit_regions(kms_chaos: Chaos, kms_client: Any) -> None:
     kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
+    assert dict(os.environ)
     boto3.client("kms", "us-east-1").list_keys()
     kms_client().list_keys()
 
@@ -52,6 +79,11 @@ def test_a_chosen_default(kms_chaos: Chaos, monkeypatch: pytest.MonkeyPatch) -> 
     kms_chaos.fail_calls(region="eu-west-1", error="NotFoundException")
     with pytest.raises(Exception, match="NotFound"):
         boto3.client("kms", dict(os.environ)["AWS_DEFAULT_REGION"]).list_keys()
+
+
+def test_a_fault_that_has_ended_is_forgotten(kms_env: Any) -> None:
+    EARLY.list_keys()
+    boto3.client("kms").list_keys()
 
 
 def test_a_url_of_another_region(kms_env: Any) -> None:
@@ -86,3 +118,20 @@ def test_a_hidden_fault(kms_chaos: Chaos, kms_client: Any) -> None:
 def test_a_fault_of_a_command(kms_cluster: Cluster) -> None:
     """no request matched"""
     kms_cluster.command("local", "fail-calls", "--silence", "--operation", "Sign")
+
+
+@pytest.fixture(scope="module", params=["kill", "fail_calls"])
+def outage(kms_cluster: Cluster, request: pytest.FixtureRequest) -> Iterator[None]:
+    chaos = Chaos(kms_cluster)
+    if request.param == "kill":
+        chaos.kill("us-east-1")
+    else:
+        chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
+    yield
+    chaos.undo()
+
+
+@pytest.mark.parametrize("turn", range(2))
+def test_each_test_that_shares_a_fault(outage: None, turn: int) -> None:
+    """Set AWS_DEFAULT_REGION"""
+    EARLY.list_keys()

@@ -108,3 +108,18 @@ def test_system_with_cleared_variables(kms_fresh: FreshKms, monkeypatch: pytest.
     assert os.system(shlex.join([sys.executable, "-c", CREATE])) == 0
     assert os.waitstatus_to_exitcode(os.system(b'test -z "$AWS_SESSION_TOKEN" && exit 3')) == 3
     assert len(kms_fresh.client().list_keys()["Keys"]) == 1
+
+
+def test_a_fork_server_preloads_a_client(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "preloaded.py").write_text("import boto3; KMS = boto3.client('kms', 'us-east-1')")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+    server: Any = multiprocessing.forkserver._forkserver
+    server._stop()
+    multiprocessing.set_forkserver_preload(["preloaded"])
+    in_process("import sys; sys.modules['preloaded']")
+
+
+def test_a_process_inherits_that_client(kms_fresh: FreshKms) -> None:
+    in_process("import preloaded; preloaded.KMS.create_key()")
+    in_process("import preloaded, threading; threading.Timer(0.1, preloaded.KMS.create_key).start()")
+    assert len(kms_fresh.client().list_keys()["Keys"]) == 2

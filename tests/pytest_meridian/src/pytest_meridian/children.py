@@ -10,6 +10,7 @@ import shlex
 import sys
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import popen_forkserver
 from multiprocessing.pool import Pool, ThreadPool
 from multiprocessing.process import BaseProcess
 from subprocess import Popen
@@ -71,6 +72,13 @@ def cover_workers(monkeypatch: pytest.MonkeyPatch, lead: Callable[[Any], Any]) -
     def generate(tasks: Callable[..., Any], pool: Any, job: Any, func: Any, *args: Any) -> Any:
         return tasks(pool, job, func if isinstance(pool, ThreadPool) else lead(func), *args)
 
+    def launch(fork: Callable[..., None], popen: Any, process: Any) -> None:
+        # It inherits the clients of the modules that the fork server has preloaded. `run` would miss its threads.
+        with pytest.MonkeyPatch.context() as patches:
+            patches.setitem(vars(process), "_bootstrap", lead(functools.partial(type(process)._bootstrap, process)))
+            fork(popen, process)
+
+    wrap(monkeypatch, popen_forkserver.Popen, "_launch", launch)
     wrap(monkeypatch, ProcessPoolExecutor, "submit", submit)
     wrap(monkeypatch, Pool, "apply_async", apply)
     # All kinds of `map` pass it the function for a whole chunk.

@@ -81,6 +81,7 @@ class Cluster:
         self.unchecked_faults: list[int] = []
         #: The Regions that the test's faults name.
         self.faulted_regions: set[str] = set()
+        self._regions_by_fault: dict[int, set[str]] = {}
         #: For each fault, how many of its matches were requests of the plugin's own helpers.
         self.helper_matches: collections.Counter[int] = collections.Counter()
         self.chaos = Chaos(self)
@@ -182,6 +183,13 @@ class Cluster:
         """Gives the next test a `chaos` that lists only its own faults."""
         self.chaos = Chaos(self)
         return self.chaos
+
+    def recall_faults(self) -> None:
+        """Counts the faults that are still in force, such as a wider fixture's, among the test's."""
+        if self._regions_by_fault:
+            ids = {fault["id"] for fault in self.control("GET", "/v1/faults?all=true")["faults"] if fault["active"]}
+            self._regions_by_fault = {fault: named for fault, named in self._regions_by_fault.items() if fault in ids}
+            self.faulted_regions.update(*self._regions_by_fault.values())
 
     def status(self) -> dict:
         """What `meridian local status` says of every Region and node."""
@@ -300,6 +308,7 @@ class Cluster:
             raise ClusterError(f"`meridian {' '.join(map(str, arguments))}` failed\n{done.stdout}{done.stderr}".rstrip())
         answer = json.loads(done.stdout)
         if arguments[0] == "local" and "id" in answer and "seed" in answer:
+            self._regions_by_fault[answer["id"]] = regions_named(*arguments)
             self.faulted_regions |= regions_named(*arguments)
             # Ids start again after a reset.
             del self.helper_matches[answer["id"]]

@@ -7,6 +7,7 @@ import functools
 import importlib
 import inspect
 import ipaddress
+import os
 import re
 import sys
 import weakref
@@ -22,6 +23,7 @@ from botocore.endpoint import Endpoint
 from botocore.httpsession import ProxyConfiguration
 from botocore.session import Session
 
+REGION_VARIABLES = ("AWS_REGION", "AWS_DEFAULT_REGION")
 SERVICES = ("kms", "iam", "sts", "cloudtrail")
 # An account id, or a key that IAM or STS has issued. Everything else is a placeholder such as "testing". These are
 # replaced here, and not by the gateway, because each test may have another account. Both rules are tested against
@@ -34,6 +36,8 @@ AWS_REGIONAL_HOST = re.compile(r"(?:.+\.)?([a-z]+(?:-[a-z]+)+-\d+)\.(?:vpce\.)?(
 
 #: The endpoints of all clusters that the plugin has started. A cached client may still name an earlier one.
 cluster_endpoints: set[str] = set()
+# Every read of a Region's variable returns the string from here. Unlike a subclass, any program can serialize it.
+_read_regions: dict[str, str] = {}
 
 
 class Destination(Protocol):
@@ -48,7 +52,7 @@ class ExplicitUrl(str):
 
 
 class ImplicitRegion(str):
-    """The Region of a client that was created without one."""
+    """The Region of a client that was created without one, or with the value of a Region's variable."""
 
     #: The profile that its session names. The environment wins over that profile's Region.
     profile: str | None = None
@@ -60,7 +64,7 @@ class Observer(Protocol):
 
     def refuse(self, what: str, why: str | None = None) -> NoReturn: ...
 
-    def note_request(self, region: str) -> None: ...
+    def note_request(self, region: str, is_direct: bool) -> None: ...
 
 
 class Redirection:
@@ -133,12 +137,12 @@ class Redirection:
         if named and named[1] != region:
             why = f"it is for {host} but signed for {region}, which AWS refuses. Pass region_name={named[1]!r}"
             self._observer.refuse(what, why)
+        is_direct = getattr(present, "method", None) == "explicit" and host == destination.endpoint
         if what.startswith("kms:"):
-            self._observer.note_request(region)
+            self._observer.note_request(region, is_direct and isinstance(host, ExplicitUrl))
         key = present and _key(present)
         if key and MERIDIAN_KEY.fullmatch(key):
             return None
-        is_direct = getattr(present, "method", None) == "explicit" and host == destination.endpoint
         if is_direct and isinstance(host, ExplicitUrl) and not self.has_own_account:
             # As in `kms_client(aws_access_key_id="nobody")`, which tests a refusal.
             return None
@@ -190,9 +194,15 @@ def _proxy_url_for(choose: Callable[..., str | None], proxies: Any, url: str) ->
     return None if "{}://{}".format(*urlsplit(url)) in cluster_endpoints else choose(proxies, url)
 
 
+def _mark_read(read: Callable[..., Any], environ: Any, name: str) -> Any:
+    value = read(environ, name)
+    return _read_regions.setdefault(value, value) if environ is os.environ and name in REGION_VARIABLES else value
+
+
 def _mark_implicit_region(resolve: Callable[..., Any], session: Any, region_name: Any, config: Any) -> Any:
     region = resolve(session, region_name, config)
-    if not region or region_name or (config and config.region_name) or session.instance_variables().get("region"):
+    is_named = region_name or (config and config.region_name) or session.instance_variables().get("region")
+    if not region or (is_named and _read_regions.get(region) is not region):
         return region
     region = ImplicitRegion(region)
     region.profile = session.instance_variables().get("profile")
@@ -216,3 +226,4 @@ def _mark_client(compute: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
 # Never undone, because clients are created before tests begin, and botocore forgets where their settings came from.
 wrap(pytest.MonkeyPatch(), ClientArgsCreator, "compute_client_args", _mark_client)
 wrap(pytest.MonkeyPatch(), Session, "_resolve_region_name", _mark_implicit_region)
+wrap(pytest.MonkeyPatch(), type(os.environb), "__getitem__", _mark_read)

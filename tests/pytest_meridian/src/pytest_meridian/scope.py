@@ -14,10 +14,10 @@ import pytest
 from pytest_meridian import children
 from pytest_meridian.children import Environment, copy_environment
 from pytest_meridian.cluster import CREDENTIALS, Cluster, ClusterError
-from pytest_meridian.default_region import REGION_VARIABLES, DefaultRegion
+from pytest_meridian.default_region import DefaultRegion
 from pytest_meridian.profiles import CONFIG, Profiles
 from pytest_meridian.real_time import sign_with_real_time
-from pytest_meridian.redirect import SERVICES, Destination, Redirection, cluster_endpoints
+from pytest_meridian.redirect import REGION_VARIABLES, SERVICES, Destination, Redirection, cluster_endpoints
 from pytest_meridian.sessions import share_caches
 
 # Nothing can listen on port 0.
@@ -119,6 +119,8 @@ class Scope:
         reads = set(self._default_region.reads) if "AWS_REGION" in self.environment else set()
         if not self.environment:
             self._default_region.note_displaced()
+        for cluster in self.clusters:
+            cluster.recall_faults()
         self._profiles.add_files(except_those_of=self.environment)
         for name in REGION_VARIABLES:
             # A project's fixture has chosen its application's Region since the last call.
