@@ -44,8 +44,8 @@ pub struct Callers {
     pub observer: Arc<Observer>,
     /// False for those who ask again and again until something is so.
     counted: bool,
-    /// Whether the keys that they create are closed to other clients.
-    is_guarded: bool,
+    /// Their account, if the keys that they create are closed to other clients.
+    guarded_account: Option<String>,
 }
 
 impl Callers {
@@ -71,13 +71,16 @@ impl Callers {
             by_region: Arc::new(by_region),
             observer,
             counted: true,
-            is_guarded: false,
+            guarded_account: None,
         }
     }
 
-    /// The same, whose keys are closed to other clients if `is_guarded`.
-    pub fn guarded(self, is_guarded: bool) -> Self {
-        Self { is_guarded, ..self }
+    /// The same, whose keys in `account` are closed to other clients.
+    pub fn guarded(self, account: String) -> Self {
+        Self {
+            guarded_account: Some(account),
+            ..self
+        }
     }
 
     /// The same, whose failures are expected and not counted.
@@ -103,8 +106,8 @@ impl Callers {
                 message,
             });
         };
-        if self.is_guarded {
-            guard::add(operation, &mut body);
+        if let Some(account) = &self.guarded_account {
+            guard::add(account, operation, &mut body);
         }
         // A signal between the request and its response would leave a key that nobody knows.
         let deferral = match operation {

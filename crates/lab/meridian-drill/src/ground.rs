@@ -184,8 +184,13 @@ impl Ground {
 
     /// Clients of these Regions at a local cluster's gateway or node.
     pub fn callers_at(&self, url: &str, regions: &[Region], observer: Arc<Observer>) -> Callers {
-        let outlives_drill = matches!(self, Self::Local(it) if !it.is_temporary());
-        Callers::new(url, regions, observer).guarded(outlives_drill)
+        let callers = Callers::new(url, regions, observer);
+        match self {
+            Self::Local(it) if !it.is_temporary() => {
+                callers.guarded(it.cluster().serving.first_account())
+            }
+            _ => callers,
+        }
     }
 
     /// Returns the environment in which a user's command reaches these Regions.

@@ -2,17 +2,17 @@
 //! Nobody else can have stored data under such a key, so the drill may delete it afterwards.
 
 use kms_failover::document::{statements, with_statements};
-use meridian_local::{client::USER_AGENT, credentials::ACCOUNT};
+use meridian_local::client::USER_AGENT;
 use serde_json::{Value, json};
 
 use crate::changes::policy;
 
-/// Adds the statement to a request that sets a key's policy.
-pub(crate) fn add(operation: &str, body: &mut Value) {
+/// Adds the statement to a request that sets the policy of a key of `account`.
+pub(crate) fn add(account: &str, operation: &str, body: &mut Value) {
     if !["CreateKey", "ReplicateKey", "PutKeyPolicy"].contains(&operation) {
         return;
     }
-    let default = policy("Drill", ACCOUNT);
+    let default = policy("Drill", account);
     let text = body["Policy"].as_str().unwrap_or(&default);
     if let Ok(document) = serde_json::from_str(text) {
         // Last, because the drill recognizes its changes by the first statement.
@@ -50,21 +50,21 @@ mod tests {
 
     #[test]
     fn every_policy_of_the_drill_ends_with_the_guard() {
-        let changed = policy("Drill7", ACCOUNT);
+        let changed = policy("Drill7", "1");
         assert!(!is_in(&changed));
         for (operation, mut body, first) in [
             ("CreateKey", json!({}), "Drill"),
             ("ReplicateKey", json!({ "KeyId": "k" }), "Drill"),
             ("PutKeyPolicy", json!({ "Policy": changed }), "Drill7"),
         ] {
-            add(operation, &mut body);
+            add("1", operation, &mut body);
             let text = body["Policy"].as_str().unwrap();
             let document: Value = serde_json::from_str(text).unwrap();
             assert_eq!(document["Statement"][0]["Sid"], first);
             assert!(is_in(text), "{operation}");
         }
         let mut body = json!({ "KeyId": "k" });
-        add("Encrypt", &mut body);
+        add("1", "Encrypt", &mut body);
         assert_eq!(body, json!({ "KeyId": "k" }));
     }
 }
