@@ -1,6 +1,7 @@
 """The services of moto and MiniStack obey their keys as those of AWS do."""
 
 import base64
+import contextlib
 import functools
 import io
 import zipfile
@@ -239,6 +240,17 @@ class TestSecretsManager:
         cloud.root("kms", FAR).disable_key(KeyId=key)
         with fails("DecryptionFailure"):
             far.get_secret_value(SecretId=name)
+
+    def test_a_secret_of_the_same_name_is_no_replica(self, cloud: Cloud) -> None:
+        home, far, name = cloud.root("secretsmanager"), cloud.root("secretsmanager", FAR), unique()
+        far.create_secret(Name=name, SecretString="far")
+        home.create_secret(Name=name, SecretString="x")
+        # MiniStack refuses the request, and moto reports a failed replica.
+        with contextlib.suppress(home.exceptions.ResourceExistsException):
+            home.replicate_secret_to_regions(SecretId=name, AddReplicaRegions=[{"Region": FAR}])
+        home.put_secret_value(SecretId=name, SecretString="y")
+        assert {it["Status"] for it in home.describe_secret(SecretId=name).get("ReplicationStatus", [])} <= {"Failed"}
+        assert far.get_secret_value(SecretId=name)["SecretString"] == "far"
 
 
 class TestParameterStore:

@@ -534,7 +534,11 @@ fn resource_name(id: &str) -> &str {
         Some(("table", name)) => name,
         Some(("parameter", name)) if !name.contains('/') => name,
         Some(("parameter", _)) => resource.map_or(id, |it| it.trim_start_matches("parameter")),
-        _ => id,
+        // The ARN of `/flag` is that of `flag`.
+        _ => id
+            .strip_prefix('/')
+            .filter(|it| !it.contains('/'))
+            .unwrap_or(id),
     }
 }
 
@@ -554,5 +558,6 @@ mod tests {
             assert_eq!(resource_name(&format!("arn:aws:s:r:1:{resource}")), name);
             assert_eq!(resource_name(name), name);
         }
+        assert_eq!(resource_name("/flag"), "flag");
     }
 }

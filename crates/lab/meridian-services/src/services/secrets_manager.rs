@@ -292,22 +292,21 @@ async fn add_replicas(context: &Context, description: &Value, input: &Value) -> 
                 let output = context
                     .fetch_json("ReplicateSecretToRegions", request)
                     .await?;
-                let record = Secret {
-                    latest: Some(trial),
-                    replica_key: Some(key.to_owned()),
-                    ..Secret::default()
-                };
-                context.store().put(&replica, &record).await?;
-                for data_key in data_keys {
-                    save_version(context, data_key).await?;
+                let mut statuses = output.items("ReplicationStatus").iter();
+                let status = statuses.rfind(|it| it.text("Region") == region);
+                let failed = status.filter(|it| it.text("Status") == "Failed");
+                if failed.is_none() {
+                    let record = Secret {
+                        latest: Some(trial),
+                        replica_key: Some(key.to_owned()),
+                        ..Secret::default()
+                    };
+                    context.store().put(&replica, &record).await?;
+                    for data_key in data_keys {
+                        save_version(context, data_key).await?;
+                    }
                 }
-                let status = output
-                    .items("ReplicationStatus")
-                    .iter()
-                    .rfind(|it| it.text("Region") == region);
-                status
-                    .filter(|it| it.text("Status") == "Failed")
-                    .map(|it| it.text("StatusMessage").to_owned())
+                failed.map(|it| it.text("StatusMessage").to_owned())
             }
             Err(error) => Some(replication_failure(error)),
         };
