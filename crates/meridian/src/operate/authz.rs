@@ -115,10 +115,12 @@ pub async fn run(command: &AuthzCommand) -> Result<(), Failure> {
     let region = region.or_else(|| region_of_arn(question.key.as_ref()?));
     let mut node = question.access.open()?.leader(region.as_ref()).await?;
     let mut reply = node.explain(request).await?;
-    let mut statements = reply.policies.iter().flat_map(|policy| &policy.statements);
+    let policies = Vec::from_iter(reply.policies.iter().map(|policy| {
+        let mut applying = policy.statements.iter().filter(|it| it.missed.is_none());
+        (&*policy.source, applying.any(|it| it.effect == "Deny"))
+    }));
     let differs = question.event_id.is_some() && reply.allowed
-        || recorded.blames_deny && !statements.any(|it| it.effect == "Deny" && it.missed.is_none())
-        || recorded.blames_session && !reply.policies.iter().any(|it| it.source == "session");
+        || recorded::blames_other_cause(&recorded.message, &policies);
     reply.key_policy_can_allow &= !differs;
     say::answer(question.json, &as_json(&reply, differs), || print(&reply));
     let missing_cause = "the recorded request was denied for a cause that the replay lacks. Either \

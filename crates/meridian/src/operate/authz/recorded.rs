@@ -61,9 +61,8 @@ pub(super) struct RecordedRequest {
     pub(super) action: String,
     pub(super) key: Option<String>,
     pub(super) alias: Option<String>,
-    /// What the denial's message blames.
-    pub(super) blames_deny: bool,
-    pub(super) blames_session: bool,
+    /// The denial's message.
+    pub(super) message: String,
     pub(super) region: Option<Region>,
     pub(super) context: Vec<(String, String)>,
 }
@@ -165,12 +164,28 @@ impl RecordedRequest {
             action: action.to_owned(),
             key: key.map(str::to_owned),
             alias: text("/requestParameters/aliasName").map(str::to_owned),
-            blames_deny: message.contains(" explicit deny"),
-            blames_session: message.contains(" session policy"),
+            message: message.to_owned(),
             region: region.parse().ok(),
             context: context.chain(member_conditions(record)).collect(),
         })
     }
+}
+
+/// Returns `true` if a denial's message blames something else than the replay does. `policies` has
+/// the source of each replayed policy, and whether a Deny in it applies.
+pub(super) fn blames_other_cause(message: &str, policies: &[(&str, bool)]) -> bool {
+    let has_deny = |of: &str| policies.iter().any(|it| it.1 && it.0.starts_with(of));
+    let sources = [
+        ("resource-based", "resource"),
+        ("identity-based", "identity"),
+        ("permissions boundary", "boundary"),
+        ("session policy", "session"),
+    ];
+    let blamed = sources.iter().find(|it| message.contains(it.0));
+    let blamed = blamed.map_or("", |it| it.1);
+    message.contains(" explicit deny") && !has_deny(blamed)
+        || message.contains(" because no ") && has_deny("")
+        || blamed == "session" && !policies.iter().any(|it| it.0 == blamed)
 }
 
 /// Returns the condition keys that a request's members give it.
@@ -208,4 +223,29 @@ fn member_conditions(record: &Value) -> Vec<(String, String)> {
         found.push(("aws:TagKeys".to_owned(), key));
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replay_must_have_the_cause_that_the_message_blames() {
+        let deny = "on resource: k with an explicit deny in an identity-based policy";
+        let lack = "on resource: k because no identity-based policy allows the action";
+        let session = "on resource: k because no session policy allows the action";
+        for (message, policy, is_other) in [
+            (deny, ("identity", true), false),
+            (deny, ("identity", false), true),
+            (deny, ("resource", true), true),
+            (lack, ("identity", false), false),
+            (lack, ("resource", true), true),
+            (session, ("identity", false), true),
+            (session, ("session", false), false),
+            ("", ("identity", true), false),
+        ] {
+            let found = blames_other_cause(message, &[policy]);
+            assert_eq!(found, is_other, "{message} {policy:?}");
+        }
+    }
 }
