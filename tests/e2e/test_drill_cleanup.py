@@ -86,6 +86,8 @@ class User:
         for region in settings.REGIONS:
             words = ["status", "--if-lost", region, "--json", "--data-dir", self.cluster.data_dir]
             findings = json.loads(meridian(*words, env=self.cluster.env(), check=False).stdout)["if_lost"][region]
+            words = ["key", "sync", "--all", "--from", region, "--plan", "--json", "--data-dir", self.cluster.data_dir]
+            assert json.loads(meridian(*words, env=self.cluster.env(), check=False).stdout)["unchecked"] == {}
             assert drill_keys and not [key for key in drill_keys if key in json.dumps(findings)]
 
     def drill(self, name: object, *flags: str) -> subprocess.CompletedProcess[str]:
@@ -243,3 +245,11 @@ def test_a_promotion_that_would_begin_a_deletion_is_refused(user: User) -> None:
     done = user.drill("region-loss", "--dry-run")
     gateway(user.cluster, HOME).cancel_key_deletion(KeyId=key)
     assert done.returncode == 1 and key in done.stderr
+
+
+@pytest.mark.slow
+def test_a_drill_runs_on_a_cluster_of_another_account(binary: pathlib.Path, tmp_path: pathlib.Path) -> None:
+    file = drills.write_drill(tmp_path, {"hold": "1s"}, load=LOAD)
+    for cluster in serve(Cluster(tmp_path / "data", [HOME, OTHER]), "--account", "111122223333"):
+        done = meridian("drill", "run", file, *drills.on(cluster), "--store", tmp_path, "--json", check=False)
+        assert done.returncode == 0, drills.why(done) + done.stderr

@@ -438,6 +438,7 @@ fn drift(error: &meridian_drift::Error) -> ErrorClass {
         | E::Client(_) => Unavailable,
         E::SingleRegion(_)
         | E::NotInRegion(_)
+        | E::Evicted
         | E::Different
         | E::GrantLeft
         | E::PolicyLeft

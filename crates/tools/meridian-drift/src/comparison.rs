@@ -43,7 +43,11 @@ pub(crate) async fn find_and_compare(
     match reader.find(id, Some(region)).await {
         Ok(key) => {
             let regions = key.members.iter().map(|member| member.region.clone());
-            (regions.collect(), compare(reader, &key, from, to).await)
+            let compared = match compare(reader, &key, from, to).await {
+                Err(Error::NotInRegion(_)) if key.is_pending_deletion => Err(Error::Evicted),
+                compared => compared,
+            };
+            (regions.collect(), compared)
         }
         Err(error) => (Vec::new(), Err(error)),
     }

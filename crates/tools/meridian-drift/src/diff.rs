@@ -133,6 +133,7 @@ async fn compare_all(api: &KmsApi, from: Option<&str>) -> Result<DiffReport, Err
             pending.extend(regions);
             match compared {
                 Ok(comparison) => report.keys.push(comparison),
+                Err(Error::Evicted) => {}
                 Err(error) => _ = report.unchecked.insert(id, explain(&error)),
             }
         }

@@ -12,6 +12,8 @@ pub enum Error {
     SingleRegion(String),
     #[error("the key is not in {0}; `aws kms describe-key` lists its Regions")]
     NotInRegion(String),
+    #[error("this replica was evicted, and is pending deletion")]
+    Evicted,
     #[error("--to must name other Regions than --from")]
     SameRegion,
     #[error("cannot read the key in {region}: {reason}")]

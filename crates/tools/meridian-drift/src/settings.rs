@@ -15,6 +15,8 @@ pub(crate) struct MultiRegionKey {
     pub(crate) id: String,
     /// The primary key comes first.
     pub(crate) members: Vec<RegionalKey>,
+    /// In the Region where it was looked up.
+    pub(crate) is_pending_deletion: bool,
 }
 
 pub(crate) struct SettingsReader<'a> {
@@ -51,6 +53,7 @@ impl<'a> SettingsReader<'a> {
         let regions = regions.ok_or_else(|| Error::SingleRegion(key.to_owned()))?;
         Ok(MultiRegionKey {
             id: metadata.key_id,
+            is_pending_deletion: metadata.key_state == "PendingDeletion",
             members: iter::once(regions.primary_key)
                 .chain(regions.replica_keys)
                 .collect(),

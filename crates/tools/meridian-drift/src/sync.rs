@@ -152,6 +152,7 @@ async fn sync_all(api: &KmsApi, args: &SyncArgs) -> Result<(), Error> {
         }
         let mut plan = match draft {
             Ok(plan) => plan,
+            Err(Error::Evicted) => continue,
             Err(error) => {
                 unchecked.insert(id, explain(&error));
                 continue;
