@@ -205,3 +205,26 @@ def test_a_user_of_an_earlier_start_is_listed_and_loses_its_access_when_it_is_de
     iam.delete_user_policy(**user, PolicyName="inline")
     iam.delete_user(**user)
     assert not account.listed() and not account.is_served(key)
+
+
+@pytest.mark.parametrize("account", ["moto"], indirect=True)
+def test_a_reset_repeats_the_deletion_of_access_keys(account):
+    iam, user = account.iam, {"UserName": "ann"}
+    iam.create_user(**user)
+    # Some of moto's secrets have a `/` or a `+`.
+    for _ in range(8):
+        iam.delete_access_key(**user, AccessKeyId=account.create_access_key(**user))
+    iam.delete_user(**user)
+    account.snapshot()
+    for _ in range(2):
+        assert account.emulation.control("POST", "reset") == {"reset": True}
+        assert account.emulation.past_the_front("iam").list_users()["Users"] == []
+
+
+@pytest.mark.parametrize("account", ["moto"], indirect=True)
+def test_a_reset_names_a_request_that_it_cannot_repeat(account):
+    account.iam.list_users()
+    account.emulation.past_the_front("iam").create_instance_profile(InstanceProfileName="unrecorded")
+    account.iam.delete_instance_profile(InstanceProfileName="unrecorded")
+    account.snapshot()
+    assert "first iam:DeleteInstanceProfile with 404 NoSuchEntity" in str(account.emulation.control("POST", "reset"))

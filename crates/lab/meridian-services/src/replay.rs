@@ -21,13 +21,14 @@ use crate::{
     context::Context,
     emulator::Emulator,
     error::{Error, Result},
+    form::Form,
     full,
     headers::HeadersExt,
     json::JsonExt,
     payload, protocol,
     services::sqs::key_history,
     settings::SEEN,
-    shared::adoption,
+    shared::{adoption, refusal},
 };
 pub(crate) use payloads::AnonymousS3;
 use payloads::Payloads;
@@ -129,12 +130,7 @@ impl Front {
             );
             let again = self.emulator.repeat(request, first).await?;
             if first.status().is_success() && !again.status().is_success() {
-                let target = request.headers().text("x-amz-target");
-                refused.push(format!(
-                    "{} {}",
-                    request.method(),
-                    target.unwrap_or(request.uri().path())
-                ));
+                refused.push(describe_refusal(request, &again));
             }
             let mut replay = self.emulator.replay.lock();
             replay.learn(first.body(), again.body(), &mut known);
@@ -326,13 +322,17 @@ impl Replay {
                 .all(|byte| byte.is_ascii_digit() || b"-TZ".contains(byte));
             word.len() >= MIN_ID_BYTES && !is_time
         };
-        if words(first).count() != words(again).count() {
+        if fields(first).count() != fields(again).count() {
             return;
         }
         let old_words: HashSet<_> = words(first).collect();
         // moto's upload ids vary in length. That does no harm, since requests have them in the URL.
         let is_upload = old_words.contains(&b"UploadId"[..]);
-        for (old, new) in words(first).zip(words(again)) {
+        // A drawn secret has any number of `/` and `+`, and must not hide the ids beside it.
+        let pairs = fields(first)
+            .zip(fields(again))
+            .filter(|(old, new)| words(old).count() == words(new).count());
+        for (old, new) in pairs.flat_map(|(old, new)| words(old).zip(words(new))) {
             let is_drawn = is_id(old) && !known.contains(new) && !old_words.contains(new);
             let has_same_length = old.len() == new.len();
             if is_drawn && (has_same_length || is_upload) && known.insert(old.to_vec()) {
@@ -342,6 +342,26 @@ impl Replay {
             }
         }
     }
+}
+
+/// Names the service, the action and the error. The parameters may be secret.
+fn describe_refusal(request: &Request<Bytes>, response: &Response<Bytes>) -> String {
+    let (head, body) = request.clone().into_parts();
+    let mut form = Form::default();
+    form.add_encoded(if protocol::has_form(&head) {
+        &body
+    } else {
+        b""
+    });
+    let action = protocol::target(&head).rsplit_once('.').map(|it| it.1);
+    let action = action.or(form.non_empty("Action"));
+    let action = action.map_or(format!("{} {}", head.method, head.uri.path()), Into::into);
+    let service = protocol::signing_name(&head).unwrap_or("unsigned".into());
+    let code = refusal(response).map(|it| it.code).unwrap_or_default();
+    format!(
+        "{service}:{action} with {} {code}",
+        response.status().as_u16()
+    )
 }
 
 fn size((request, response): &Exchange) -> usize {
@@ -370,6 +390,11 @@ fn pieces(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     pieces(text).filter(|piece| piece.first().is_some_and(is_in_word))
+}
+
+/// Splits XML or JSON into names and values.
+fn fields(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split(|byte| b"<\"".contains(byte))
 }
 
 fn is_in_word(byte: &u8) -> bool {
@@ -412,6 +437,15 @@ mod tests {
             translated(b"secret%3Adb-AbCdEf&a=%", &replay.to_emulator),
             b"secret%3Adb-UvWxYz&a=%"
         );
+    }
+
+    #[test]
+    fn an_id_is_translated_whatever_the_secret_beside_it() {
+        let mut replay = Replay::default();
+        let first = b"<Secret>a/b+c</Secret><Id>AKIAFIRST</Id>";
+        let again = b"<Secret>abcde</Secret><Id>AKIAAGAIN</Id>";
+        replay.learn(first, again, &mut HashSet::new());
+        assert_eq!(translated(b"AKIAFIRST", &replay.to_emulator), b"AKIAAGAIN");
     }
 
     #[test]
