@@ -20,6 +20,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::{
     callers::Callers,
     change_prober::{self, Turn},
+    guard::policy,
     in_force::Link,
     keys::{DrillKey, Keys},
     ledger::{Ledger, Outcome, Property, Scope, Subject},
@@ -446,17 +447,6 @@ fn rotations(key: &str) -> Subject {
         key: key.to_owned(),
         property: Property::Rotations,
     }
-}
-
-pub(crate) fn policy(sid: &str, account: &str) -> String {
-    let statement = json!({
-        "Sid": sid,
-        "Effect": "Allow",
-        "Principal": { "AWS": format!("arn:aws:iam::{account}:root") },
-        "Action": "kms:*",
-        "Resource": "*",
-    });
-    json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string()
 }
 
 #[cfg(test)]

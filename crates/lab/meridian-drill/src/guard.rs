@@ -1,13 +1,23 @@
-//! The policy statement that keeps other clients from a drill's keys on a running local cluster.
-//! Nobody else can have stored data under such a key, so the drill may delete it afterwards.
+//! The policies of a drill's keys. On a running local cluster, a guard statement keeps other
+//! clients from storing data under them, so that the drill may delete them afterwards.
 
 use kms_failover::document::{statements, with_statements};
 use meridian_local::client::USER_AGENT;
 use serde_json::{Value, json};
 
-use crate::changes::policy;
+/// Returns a policy that leaves everything to the account.
+pub(crate) fn policy(sid: &str, account: &str) -> String {
+    let statement = json!({
+        "Sid": sid,
+        "Effect": "Allow",
+        "Principal": { "AWS": format!("arn:aws:iam::{account}:root") },
+        "Action": "kms:*",
+        "Resource": "*",
+    });
+    json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string()
+}
 
-/// Adds the statement to a request that sets the policy of a key of `account`.
+/// Adds the guard to a request that sets the policy of a key of `account`.
 pub(crate) fn add(account: &str, operation: &str, body: &mut Value) {
     if !["CreateKey", "ReplicateKey", "PutKeyPolicy"].contains(&operation) {
         return;
