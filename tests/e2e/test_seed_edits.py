@@ -74,7 +74,9 @@ def test_an_alias_follows_the_last_one_who_has_changed_it(project):
     assert project.start(key("a", id=ONE)) == {"a": ONE, "b": TWO}
     mac = key("ab", id=OWN, spec="HMAC_256", usage="GENERATE_VERIFY_MAC")
     assert project.start(mac) == {"a": OWN, "b": OWN}
-    assert project.start(key("a", id=ONE)) == {"a": ONE}
+    # A key that the file no longer lists keeps its other aliases, as another file's key must.
+    assert project.start(key("a", id=ONE)) == {"a": ONE, "b": OWN}
+    assert project.start(mac) == {"a": OWN, "b": OWN}
 
 
 def test_an_entry_without_an_id_keeps_its_key(project):

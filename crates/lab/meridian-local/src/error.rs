@@ -90,17 +90,6 @@ pub enum SeedError {
     /// A key that could not be found again.
     #[error("a key of the seed file has neither an id nor an alias")]
     Nameless,
-    /// An edit that an existing key cannot get.
-    #[error(
-        "the seed file's `{field}` has changed for key {id}, which exists and cannot take it; undo \
-         the edit, give the key another id, or start over with `meridian local down --wipe`"
-    )]
-    Edited {
-        /// The key.
-        id: String,
-        /// The field.
-        field: &'static str,
-    },
     /// A call for a key failed.
     #[error("key `{name}` of the seed file: {error}")]
     Call {
