@@ -45,6 +45,30 @@ def test_a_region_that_was_read_at_import(kms_chaos: Chaos, kms_client: Any) -> 
     boto3.client("kms", region_name=IMPORTED_REGION).list_keys()
 
 
+@pytest.mark.parametrize("probe", ["default", "plugin"])
+def test_the_tests_own_requests_excuse_nothing(kms_chaos: Chaos, kms_client: Any, probe: str) -> None:
+    """Set AWS_DEFAULT_REGION"""
+    boto3.client("kms", "us-east-1").create_key()
+    kms_chaos.fail_calls(region="us-east-1", error="NotFoundException")
+    with pytest.raises(Exception, match="NotFound"):
+        (boto3.client("kms") if probe == "default" else kms_client()).list_keys()
+    EARLY.list_keys()
+
+
+def test_the_region_of_another_client(kms_chaos: Chaos) -> None:
+    """Set AWS_DEFAULT_REGION"""
+    kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
+    boto3.client("kms", boto3.client("sts").meta.region_name).list_keys()
+
+
+def test_a_choice_that_was_undone(kms_chaos: Chaos) -> None:
+    """Set AWS_DEFAULT_REGION"""
+    with mock.patch.dict(os.environ, AWS_REGION="ap-south-1"):
+        assert os.environ.copy()
+    kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
+    EARLY.list_keys()
+
+
 def test_a_failover_to_that_region(kms_chaos: Chaos) -> None:
     kms_chaos.fail_calls(region="us-east-1", error="NotFoundException")
     with pytest.raises(Exception, match="NotFound"):

@@ -123,3 +123,13 @@ def test_a_process_inherits_that_client(kms_fresh: FreshKms) -> None:
     in_process("import preloaded; preloaded.KMS.create_key()")
     in_process("import preloaded, threading; threading.Timer(0.1, preloaded.KMS.create_key).start()")
     assert len(kms_fresh.client().list_keys()["Keys"]) == 2
+
+
+def test_so_does_the_import_of_its_target(kms_fresh: FreshKms, tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    source = "import sys\nif early := sys.modules.get('preloaded'): early.KMS.create_key()\ndef run(): pass"
+    (tmp_path / "target.py").write_text(source)
+    monkeypatch.syspath_prepend(tmp_path)
+    process = multiprocessing.get_context("forkserver").Process(target=importlib.import_module("target").run)
+    process.start()
+    process.join()
+    assert process.exitcode == 0 and len(kms_fresh.client().list_keys()["Keys"]) == 1

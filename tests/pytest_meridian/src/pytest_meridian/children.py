@@ -60,8 +60,9 @@ def cover_children(monkeypatch: pytest.MonkeyPatch, lead: Callable[[Environment]
         wrap(monkeypatch, os, name, spawn)
 
 
-def cover_workers(monkeypatch: pytest.MonkeyPatch, lead: Callable[[Any], Any]) -> None:
-    """Passes the function of each task through `lead`, because its worker may be older than the test."""
+def cover_workers(monkeypatch: pytest.MonkeyPatch, lead: Callable[[Any], Any], stay: Callable[[], None]) -> None:
+    """Passes the function of each task through `lead`, because its worker may be older than the test. The task `stay`
+    makes that last for the rest of its process."""
 
     def submit(send: Callable[..., Any], executor: Any, task: Any, /, *args: Any, **kwargs: Any) -> Any:
         return send(executor, lead(task), *args, **kwargs)
@@ -73,10 +74,12 @@ def cover_workers(monkeypatch: pytest.MonkeyPatch, lead: Callable[[Any], Any]) -
         return tasks(pool, job, func if isinstance(pool, ThreadPool) else lead(func), *args)
 
     def launch(fork: Callable[..., None], popen: Any, process: Any) -> None:
-        # It inherits the clients of the modules that the fork server has preloaded. `run` would miss its threads.
+        # It inherits the clients of the modules that the fork server has preloaded, and unpickling imports its target.
+        led: Any = _UnpicklesAs(operator.getitem, (_UnpicklesAs(lead(stay)), process), 1)
+        led._name = process._name
         with pytest.MonkeyPatch.context() as patches:
             patches.setitem(vars(process), "_bootstrap", lead(functools.partial(type(process)._bootstrap, process)))
-            fork(popen, process)
+            fork(popen, led)
 
     wrap(monkeypatch, popen_forkserver.Popen, "_launch", launch)
     wrap(monkeypatch, ProcessPoolExecutor, "submit", submit)

@@ -5,6 +5,7 @@ The plugin replaces the user's default Region with the cluster's, but a client f
 
 import collections
 import os
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -15,8 +16,11 @@ from pytest_meridian.redirect import REGION_VARIABLES, ImplicitRegion
 
 
 class DefaultRegion:
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, profiles: Profiles) -> None:
+    def __init__(
+        self, monkeypatch: pytest.MonkeyPatch, profiles: Profiles, clusters: Callable[[], list[Cluster]]
+    ) -> None:
         self._profiles = profiles
+        self._clusters = clusters
         # These would choose the default Region without the plugin.
         self._displaced_regions: set[str | None] = set()
         self._displaced_profiles: set[str | None] = set()
@@ -25,7 +29,7 @@ class DefaultRegion:
         #: The KMS requests of this process, by Region.
         self.sent: collections.Counter[str] = collections.Counter()
         self._used: set[str] = set()
-        # The Regions that the program has called, as opposed to the plugin's own clients.
+        # The Regions that the program has named and called during their faults.
         self._called: set[str] = set()
         read: Any = type(os.environb).__getitem__
 
@@ -47,10 +51,11 @@ class DefaultRegion:
         self.sent[region] += 1
         if is_direct:
             return
-        self._called.add(region)
         if isinstance(region, ImplicitRegion):
             self._used.add(region)
             self._displaced_profiles.add(region.profile)
+        elif any(region in cluster.faulted_regions for cluster in self._clusters()):
+            self._called.add(region)
 
     def forget(self) -> None:
         self._used.clear()
@@ -61,9 +66,12 @@ class DefaultRegion:
         if not cluster.faulted_regions:
             return []
         default, used = cluster.variables["AWS_REGION"], set(self._used)
-        chosen = {*self.reads, *(os.environ.get(name, default) for name in REGION_VARIABLES)} - {default}
+        present = {os.environ.get(name, default) for name in REGION_VARIABLES} - {default}
+        chosen = (self.reads - {default}) | present
         of_profiles = map(self._profiles.region, filter(None, self._displaced_profiles))
-        faulted = cluster.faulted_regions.intersection(chosen or [default, *self._displaced_regions, *of_profiles])
+        # A choice that the test has undone, and that no client has used, displaces nothing.
+        defaults = () if present or chosen & used else (default, *self._displaced_regions, *of_profiles)
+        faulted = cluster.faulted_regions.intersection([*chosen, *defaults])
         # A caller with a dot is a service.
         calls = [call for call in cluster.calls() if "." not in call["caller"]] if faulted else []
         met = {call["region"] for call in calls if call["fault"] or (call["status"] or 500) >= 500}

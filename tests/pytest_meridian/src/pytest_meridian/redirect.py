@@ -213,7 +213,8 @@ def _mark_client(compute: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     call = inspect.signature(compute).bind(*args, **kwargs)
     region = call.arguments["region_name"]
     # The client shows a plain string, which any program can serialize.
-    call.arguments["region_name"] = str(region) if isinstance(region, ImplicitRegion) else region
+    if isinstance(region, ImplicitRegion):
+        call.arguments["region_name"] = _read_regions.setdefault(str(region), str(region))
     result = compute(*call.args, **call.kwargs)
     endpoint = result["endpoint_config"]
     if call.arguments.get("endpoint_url"):

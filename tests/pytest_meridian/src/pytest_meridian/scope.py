@@ -63,10 +63,10 @@ class Scope:
         self.redirection = Redirection(self._patches, self)
         self._profiles = Profiles(self._patches, self._variables)
         self._profiles.add_files(except_those_of={})
-        self._default_region = DefaultRegion(self._patches, self._profiles)
+        self._default_region = DefaultRegion(self._patches, self._profiles, lambda: self.clusters)
         self.note_request = self._default_region.note_request
         children.cover_children(self._patches, self._lead)
-        children.cover_workers(self._patches, self._lead_task)
+        children.cover_workers(self._patches, self._lead_task, _hold_for_good)
         children.cover_reused_workers(self._patches, Scope._lead_worker)
         sign_with_real_time(self._patches)
         share_caches(self._patches)
@@ -296,6 +296,11 @@ def _run_task(
         result = task(*args, **kwargs)
         scope.check()
         return result
+
+
+def _hold_for_good() -> None:
+    if Scope.current:
+        Scope.current.holders += 1
 
 
 def _apply(changes: dict[str, str | None], monkeypatch: pytest.MonkeyPatch) -> None:
