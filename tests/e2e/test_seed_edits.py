@@ -1,6 +1,7 @@
 """Each edit of a seed file is obeyed or ends the start. What clients have changed stays."""
 
 import json
+import shutil
 import uuid
 
 import pytest
@@ -124,3 +125,35 @@ def test_the_records_of_an_earlier_release_tell_an_edit_from_a_clients_change(pr
     for _ in range(2):
         assert project.start(key("b", id=ONE), key("a", id=TWO), *drawn) == expected
     assert project.kms().describe_key(KeyId="alias/y")["KeyMetadata"]["Description"] == "y"
+
+
+def test_an_entry_without_an_id_finds_its_key_in_the_records_of_an_earlier_release(project):
+    first = project.start(key("ab"), key("cd"), key("ef"), key("x", description="x"), key("y"))
+    own = project.kms().create_key()["KeyMetadata"]["KeyId"]
+    project.move("a", own)
+    project.move("c", own)
+    project.kms().delete_alias(AliasName="alias/e")
+    project.make_records_old()
+    assert project.start(key("ab"), key("cd"), key("ef"), key("x"), key("y")) == first | {"a": own, "c": own}
+    assert project.kms().describe_key(KeyId="alias/x")["KeyMetadata"]["Description"] == ""
+    assert len(project.kms().list_keys()["Keys"]) == 6
+
+
+def test_an_edit_applies_again_after_a_reset_to_the_snapshot_of_an_earlier_release(project):
+    project.start(key("a", id=ONE, description="one"))
+    project.cluster.local("snapshot")
+    project.make_records_old()
+    shutil.rmtree(project.cluster.data_dir / "snapshot/aws")
+    project.start(key("a", id=ONE, description="two"))
+    project.cluster.local("reset", "--confirm", "data")
+    project.start(key("a", id=ONE, description="two"))
+    assert project.kms().describe_key(KeyId=ONE)["KeyMetadata"]["Description"] == "two"
+
+
+@pytest.mark.parametrize("project", [(HOME, SECOND)], indirect=True)
+def test_a_promoted_key_still_takes_edits(project):
+    promoted = project.start(key("a", replicas=[SECOND]))["a"]
+    project.kms().update_primary_region(KeyId=promoted, PrimaryRegion=SECOND)
+    clients.wait_primary(project.kms(), promoted, SECOND)
+    assert project.start(key("ab", replicas=[SECOND])) == {"a": promoted, "b": promoted}
+    assert project.start(key("ab", region=SECOND, replicas=[HOME])) == {"a": promoted, "b": promoted}

@@ -146,6 +146,7 @@ impl Seed {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn a_file_becomes_requests() {

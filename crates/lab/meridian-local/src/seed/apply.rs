@@ -63,6 +63,7 @@ impl Seed {
             dir,
             cluster,
             records: BTreeMap::new(),
+            listed: BTreeSet::new(),
         };
         for name in record_names(dir) {
             let path = dir.aws().join(&name);
@@ -70,7 +71,14 @@ impl Seed {
             let record = serde_json::from_slice(&bytes).map_err(damaged(&path))?;
             seeder.records.insert(name, record);
         }
-        let entries = seeder.entries(&self.keys)?;
+        // A snapshot of an earlier release lacks its records, and these are about to change.
+        let snapshot = DataDir::new(&dir.snapshot())?;
+        if snapshot.cluster_file().exists() && !snapshot.aws().exists() {
+            copy_records(dir, &snapshot)?;
+        }
+        let mut entries = seeder.entries(&self.keys)?;
+        seeder.find_earlier_keys(&mut entries).await?;
+        seeder.listed = entries.iter().map(SeedRecord::file).collect();
         seeder.apply_removals(&entries).await?;
         for (key, entry) in self.keys.iter().zip(entries) {
             let is_applied = seeder.records.iter().any(|it| it.1.covers(it.0, &entry));
@@ -125,8 +133,7 @@ impl SeedRecord {
         let is_legacy = self.account.is_empty();
         let is_larger =
             new.aliases.len() > self.aliases.len() || new.regions.len() > self.regions.len();
-        let is_same_key = file == new.file() || is_legacy && new.id.is_empty();
-        is_same_key && self.digests == new.digests && (is_legacy || !is_larger)
+        file == new.file() && self.digests == new.digests && (is_legacy || !is_larger)
     }
 }
 
@@ -137,6 +144,8 @@ struct Seeder<'a> {
     cluster: &'a Cluster,
     /// By the names of their files.
     records: BTreeMap<String, SeedRecord>,
+    /// The names of the records that belong to an entry of the file.
+    listed: BTreeSet<String>,
 }
 
 impl Seeder<'_> {
@@ -181,6 +190,52 @@ impl Seeder<'_> {
             }
         }
         Ok(entries)
+    }
+
+    /// Earlier releases did not record which entry a key is of. Each entry without an id gets the
+    /// key that its aliases name, or else one with its settings if a client has moved them.
+    async fn find_earlier_keys(&self, entries: &mut [SeedRecord]) -> Result<(), Error> {
+        let earlier = Vec::from_iter(self.records.iter().filter(|it| it.1.account.is_empty()));
+        let mut pairs = Vec::new();
+        for (index, new) in entries.iter().enumerate() {
+            let is_open = new.id.is_empty() && !earlier.is_empty();
+            let Some(region) = new.regions.first().filter(|_| is_open) else {
+                continue;
+            };
+            let mut targets = Vec::new();
+            for alias in &new.aliases {
+                match self.client(region).describe_key(alias).await {
+                    Ok(key) => targets.push(Some(key.key_id)),
+                    Err(error) if error.code == "NotFoundException" => {}
+                    // A client has locked the key.
+                    Err(error) if error.status == 400 => targets.push(None),
+                    Err(error) => return Err(failed(alias)(error)),
+                }
+            }
+            for (file, old) in &earlier {
+                let id = file.strip_prefix(&format!("seed-{region}-"));
+                let Some(id) = id.and_then(|it| it.strip_suffix(".json")) else {
+                    continue;
+                };
+                let named = Vec::from_iter(targets.iter().map(|it| it.as_deref() == Some(id)));
+                let is_named = named.contains(&true);
+                let is_equal = old.digests == new.digests;
+                if is_named || is_equal && !targets.is_empty() {
+                    pairs.push(((is_named, is_equal, named), index, id));
+                }
+            }
+        }
+        pairs.sort();
+        for (_, index, id) in pairs.into_iter().rev() {
+            let is_free = entries.iter().all(|it| it.id != id);
+            if let Some(new) = entries
+                .get_mut(index)
+                .filter(|it| is_free && it.id.is_empty())
+            {
+                id.clone_into(&mut new.id);
+            }
+        }
+        Ok(())
     }
 
     /// Deletes the aliases that each key has lost. Only a client deletes a key or a replica.
@@ -247,7 +302,14 @@ impl Seeder<'_> {
         let id = &metadata.key_id;
         let earlier = new.file();
         new.id.clone_from(id);
+        self.listed.insert(new.file());
         let known = self.records.get(&new.file()).or(self.records.get(&earlier));
+        // The entry may have followed its key to a promoted replica.
+        let mut copies = self
+            .records
+            .iter()
+            .filter(|it| !is_new && it.0.contains(id));
+        let known = known.or(copies.next().map(|it| it.1));
         let mut old = known.cloned().unwrap_or(SeedRecord {
             // A client's key counts as that of an entry without any settings.
             digests: SeedKey::default().digests(),
@@ -269,7 +331,16 @@ impl Seeder<'_> {
         }
         old.digests.clone_from(&new.digests);
         self.save(new.file(), old.clone())?;
+        // After a promotion, this Region could not repeat the request.
+        let members = Vec::from_iter(
+            (metadata.multi_region_configuration.iter())
+                .flat_map(|it| it.replica_keys.iter().chain([&it.primary_key]))
+                .map(|it| it.region.as_str()),
+        );
         for replica in &key.replicas {
+            if members.contains(&replica.as_str()) {
+                continue;
+            }
             let request = key.replica_request(id, replica);
             create(&kms, "ReplicateKey", request, id).await?;
         }
@@ -285,7 +356,11 @@ impl Seeder<'_> {
             {
                 let is_clients = match old.account.is_empty() {
                     true => {
-                        *alias == new.entry || self.is_moved(&kms, alias, &target.key_id).await?
+                        // An earlier release made a second key if the first alias was deleted.
+                        let is_listed = self.listed.iter().any(|it| it.contains(&target.key_id));
+                        *alias == new.entry
+                            || key.id.is_none() && !is_listed
+                            || self.is_moved(&kms, alias, &target.key_id).await?
                     }
                     false => old.regions.contains(region) && old.aliases.contains(alias),
                 };
@@ -307,18 +382,9 @@ impl Seeder<'_> {
         if !new.id.is_empty() {
             return find(kms, &new.id).await;
         }
-        // Only the alias leads to the key, and a client may have moved it.
-        let Some(target) = find(kms, &new.entry).await? else {
-            return Ok(None);
-        };
-        let prefix = new.file().replace(".json", "");
-        let equal = self.records.iter().filter(|it| it.1.covers(it.0, new));
-        let equal = equal.filter_map(|it| it.0.strip_prefix(&prefix)?.strip_suffix(".json"));
-        match equal.min_by_key(|id| *id != target.key_id) {
-            Some(id) => find(kms, id).await,
-            None if self.records.values().any(|it| it.id == target.key_id) => Ok(None),
-            None => Ok(Some(target)),
-        }
+        // A client may have created the key, but another entry's is not this one's.
+        let target = find(kms, &new.entry).await?;
+        Ok(target.filter(|key| self.listed.iter().all(|it| !it.contains(&key.key_id))))
     }
 
     /// Earlier releases recorded no aliases. But they gave one only to a seeded key, and never
