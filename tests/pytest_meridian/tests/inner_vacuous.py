@@ -1,6 +1,8 @@
 """Faults that test nothing, and similar ones that do. test_one_cluster.py runs these tests with a profile whose Region
 is eu-west-1, while the cluster's first is us-east-1."""
 
+import functools
+import json
 import os
 import subprocess
 import sys
@@ -21,6 +23,9 @@ APPLICATIONS = {
     "default": lambda: boto3.client("kms").list_keys(),
     "variable": lambda: boto3.client("kms", os.environ["AWS_REGION"]).list_keys(),
     "child": lambda: subprocess.run(CHILD, check=True),
+    "lower": lambda: boto3.client("kms", os.environ["AWS_REGION"].lower()).list_keys(),
+    "json": lambda: boto3.client("kms", json.loads(json.dumps(dict(os.environ)))["AWS_REGION"]).list_keys(),
+    "bytes": lambda: boto3.Session(region_name=os.environb[b"AWS_DEFAULT_REGION"].decode()).client("kms").list_keys(),
 }
 
 
@@ -29,6 +34,53 @@ def test_the_displaced_region(kms_chaos: Chaos, application: str) -> None:
     """Set AWS_DEFAULT_REGION"""
     kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
     APPLICATIONS[application]()
+
+
+def test_a_request_after_the_fault_excuses_nothing(kms_chaos: Chaos) -> None:
+    """allow_unused"""
+    kms_chaos.kill("eu-west-1")
+    APPLICATIONS["lower"]()
+    kms_chaos.start("eu-west-1")
+    boto3.client("kms", "eu-west-1").list_keys()
+
+
+def test_a_region_that_may_be_unused(kms_chaos: Chaos) -> None:
+    kms_chaos.allow_unused("eu-west-1")
+    kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
+    APPLICATIONS["lower"]()
+
+
+def test_that_permission_ends_with_its_test(kms_chaos: Chaos) -> None:
+    """allow_unused"""
+    kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
+    APPLICATIONS["lower"]()
+
+
+def test_a_program_that_calls_both_regions(kms_chaos: Chaos) -> None:
+    kms_chaos.isolate("eu-west-1")
+    APPLICATIONS["lower"]()
+    boto3.client("kms", IMPORTED_REGION.lower()).list_keys()
+
+
+def test_a_child_that_fails_over(kms_chaos: Chaos) -> None:
+    kms_chaos.fail_calls(region="eu-west-1", error="NotFoundException")
+    assert subprocess.call(CHILD, env=os.environ | {"AWS_DEFAULT_REGION": "eu-west-1"})
+    APPLICATIONS["child"]()
+
+
+@pytest.mark.parametrize("has_own_client", [False, True])
+def test_the_documented_example(kms_cluster: Cluster, kms_client: Any, kms_chaos: Chaos, has_own_client: bool) -> None:
+    client = functools.partial(boto3.client, "kms") if has_own_client else kms_client
+    key = kms_cluster.multi_region_key("us-east-1", "eu-west-1")
+    ciphertext = client("us-east-1").encrypt(KeyId=key, Plaintext=b"hello")["CiphertextBlob"]
+    kms_chaos.kill("us-east-1")
+    assert client("eu-west-1").decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"hello"
+
+
+def test_a_region_that_was_computed_at_import(kms_chaos: Chaos) -> None:
+    """Set AWS_DEFAULT_REGION"""
+    kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
+    boto3.client("kms", IMPORTED_REGION.lower()).list_keys()
 
 
 def test_an_early_client_has_the_shells_region(kms_chaos: Chaos) -> None:

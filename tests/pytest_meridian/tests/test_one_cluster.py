@@ -506,6 +506,27 @@ def test_a_fault_that_has_tested_nothing_fails_its_test(pytester, aws):
     assert aws == []
 
 
+def test_a_fault_in_the_region_of_a_variable_or_a_profile_has_tested_nothing(pytester, aws, monkeypatch, tmp_path):
+    monkeypatch.setenv("AWS_DEFAULT_REGION", "EU-WEST-1")
+    with (tmp_path / "config").open("a") as config:
+        config.write("[profile india]\nregion = ap-south-1\n")
+    pytester.makepyfile(
+        """
+        import boto3, os
+
+        def test_variable(kms_chaos):
+            kms_chaos.kill("eu-west-1")
+            boto3.client("kms", os.environ["AWS_DEFAULT_REGION"].lower()).list_keys()
+
+        def test_profile(kms_chaos):
+            kms_chaos.kill("ap-south-1")
+            boto3.client("kms", boto3.Session(profile_name="india").region_name.lower()).list_keys()
+        """
+    )
+    results = failures(pytester, "--meridian-regions=us-east-1,eu-west-1,ap-south-1")
+    assert aws == [] and ["allow_unused" in (failure or "") for failure in results.values()] == [True] * 2, results
+
+
 def test_unittest_covers_the_fixtures_of_a_decorated_method_and_a_started_mock(pytester, aws):
     script = pytester.makepyfile(
         """

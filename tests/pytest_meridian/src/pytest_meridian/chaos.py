@@ -55,6 +55,10 @@ class Chaos:
             print(f"meridian: warning: {warning}", file=sys.stderr)
         return injected.get("id")
 
+    def allow_unused(self, region: str) -> None:
+        """Lets the test pass although its program never calls `region`, a default Region with a fault."""
+        self.cluster.allowed_unused_regions.add(region)
+
     def hits(self, fault_id: int) -> int | None:
         """The number of requests or transmissions that a fault has affected, also after it has ended."""
         faults = self.cluster.command("local", "faults", "--all")["faults"]

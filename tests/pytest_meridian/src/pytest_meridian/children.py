@@ -132,5 +132,5 @@ class _UnpicklesAs:
 
 
 def copy_environment(env: Any = None) -> Environment:
-    """Copies `env`, or that of this process. `DefaultRegion` does not take reads of `environb` for the program's."""
-    return {os.fsdecode(name): os.fsdecode(value) for name, value in (os.environb if env is None else env).items()}
+    """Copies `env`, or that of this process."""
+    return {os.fsdecode(name): os.fsdecode(value) for name, value in (os.environ if env is None else env).items()}

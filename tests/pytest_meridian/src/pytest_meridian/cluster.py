@@ -81,6 +81,8 @@ class Cluster:
         self.unchecked_faults: list[int] = []
         #: The Regions that the test's faults name.
         self.faulted_regions: set[str] = set()
+        #: The Regions whose faults the test's program need not meet.
+        self.allowed_unused_regions: set[str] = set()
         self._regions_by_fault: dict[int, set[str]] = {}
         #: For each fault, how many of its matches were requests of the plugin's own helpers.
         self.helper_matches: collections.Counter[int] = collections.Counter()
@@ -184,12 +186,10 @@ class Cluster:
         self.chaos = Chaos(self)
         return self.chaos
 
-    def recall_faults(self) -> None:
-        """Counts the faults that are still in force, such as a wider fixture's, among the test's."""
-        if self._regions_by_fault:
-            ids = {fault["id"] for fault in self.control("GET", "/v1/faults?all=true")["faults"] if fault["active"]}
-            self._regions_by_fault = {fault: named for fault, named in self._regions_by_fault.items() if fault in ids}
-            self.faulted_regions.update(*self._regions_by_fault.values())
+    def regions_under_fault(self) -> set[str]:
+        """The Regions named by the faults that are still in force."""
+        faults = self.control("GET", "/v1/faults?all=true")["faults"] if self._regions_by_fault else []
+        return {name for fault in faults if fault["active"] for name in self._regions_by_fault.get(fault["id"], ())}
 
     def status(self) -> dict:
         """What `meridian local status` says of every Region and node."""
@@ -280,6 +280,8 @@ class Cluster:
         self.control("POST", "/v1/reset")
         self._may_lack_regions = True
         self.faulted_regions.clear()
+        self.allowed_unused_regions.clear()
+        self._regions_by_fault.clear()
 
     def control(self, method: str, path: str) -> dict:
         """The JSON response of the control API, which needs no process."""

@@ -40,9 +40,12 @@ class Profiles:
             if (path := os.environ.get(variable, default)) != except_those_of.get(variable):
                 self._files[_expand(path)] = variable
 
-    def region(self, profile: str) -> str | None:
-        found = (_read(path, variable).get(profile, {}).get("region") for path, variable in self._files.items())
-        return next(filter(None, found), None)
+    def regions(self, profiles: set[str]) -> set[str]:
+        """Returns the Regions that the user has given these profiles, and those that the test's sessions name."""
+        names = profiles | {session.instance_variables().get("profile") for session in self._sessions}
+        files = [_read(path, variable) for path, variable in self._files.items()]
+        found = ([file[name]["region"] for file in files if "region" in file.get(name, {})] for name in names)
+        return {regions[0] for regions in found if regions}
 
     def write_config(self, clusters_config: str, credentials: dict[str, str]) -> str:
         """Returns the path of a file with the cluster's profiles and the names of the user's."""

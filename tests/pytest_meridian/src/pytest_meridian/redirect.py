@@ -7,7 +7,6 @@ import functools
 import importlib
 import inspect
 import ipaddress
-import os
 import re
 import sys
 import weakref
@@ -36,8 +35,6 @@ AWS_REGIONAL_HOST = re.compile(r"(?:.+\.)?([a-z]+(?:-[a-z]+)+-\d+)\.(?:vpce\.)?(
 
 #: The endpoints of all clusters that the plugin has started. A cached client may still name an earlier one.
 cluster_endpoints: set[str] = set()
-# Every read of a Region's variable returns the string from here. Unlike a subclass, any program can serialize it.
-_read_regions: dict[str, str] = {}
 
 
 class Destination(Protocol):
@@ -52,10 +49,7 @@ class ExplicitUrl(str):
 
 
 class ImplicitRegion(str):
-    """The Region of a client that was created without one, or with the value of a Region's variable."""
-
-    #: The profile that its session names. The environment wins over that profile's Region.
-    profile: str | None = None
+    """The Region of a client that was created without one."""
 
 
 class Observer(Protocol):
@@ -194,19 +188,10 @@ def _proxy_url_for(choose: Callable[..., str | None], proxies: Any, url: str) ->
     return None if "{}://{}".format(*urlsplit(url)) in cluster_endpoints else choose(proxies, url)
 
 
-def _mark_read(read: Callable[..., Any], environ: Any, name: str) -> Any:
-    value = read(environ, name)
-    return _read_regions.setdefault(value, value) if environ is os.environ and name in REGION_VARIABLES else value
-
-
 def _mark_implicit_region(resolve: Callable[..., Any], session: Any, region_name: Any, config: Any) -> Any:
     region = resolve(session, region_name, config)
     is_named = region_name or (config and config.region_name) or session.instance_variables().get("region")
-    if not region or (is_named and _read_regions.get(region) is not region):
-        return region
-    region = ImplicitRegion(region)
-    region.profile = session.instance_variables().get("profile")
-    return region
+    return ImplicitRegion(region) if region and not is_named else region
 
 
 def _mark_client(compute: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
@@ -214,7 +199,7 @@ def _mark_client(compute: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     region = call.arguments["region_name"]
     # The client shows a plain string, which any program can serialize.
     if isinstance(region, ImplicitRegion):
-        call.arguments["region_name"] = _read_regions.setdefault(str(region), str(region))
+        call.arguments["region_name"] = str(region)
     result = compute(*call.args, **call.kwargs)
     endpoint = result["endpoint_config"]
     if call.arguments.get("endpoint_url"):
@@ -227,4 +212,3 @@ def _mark_client(compute: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
 # Never undone, because clients are created before tests begin, and botocore forgets where their settings came from.
 wrap(pytest.MonkeyPatch(), ClientArgsCreator, "compute_client_args", _mark_client)
 wrap(pytest.MonkeyPatch(), Session, "_resolve_region_name", _mark_implicit_region)
-wrap(pytest.MonkeyPatch(), type(os.environb), "__getitem__", _mark_read)

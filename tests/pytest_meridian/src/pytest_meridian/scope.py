@@ -63,7 +63,7 @@ class Scope:
         self.redirection = Redirection(self._patches, self)
         self._profiles = Profiles(self._patches, self._variables)
         self._profiles.add_files(except_those_of={})
-        self._default_region = DefaultRegion(self._patches, self._profiles, lambda: self.clusters)
+        self._default_region = DefaultRegion(self._profiles, lambda: self.clusters)
         self.note_request = self._default_region.note_request
         children.cover_children(self._patches, self._lead)
         children.cover_workers(self._patches, self._lead_task, _hold_for_good)
@@ -116,11 +116,11 @@ class Scope:
 
     def set_environment(self, monkeypatch: pytest.MonkeyPatch) -> None:
         """Leads new clients and child processes to the cluster, or to nothing while there is not exactly one."""
-        reads = set(self._default_region.reads) if "AWS_REGION" in self.environment else set()
         if not self.environment:
             self._default_region.note_displaced()
         for cluster in self.clusters:
-            cluster.recall_faults()
+            # Those of a wider fixture count among the test's.
+            cluster.faulted_regions |= cluster.regions_under_fault()
         self._profiles.add_files(except_those_of=self.environment)
         for name in REGION_VARIABLES:
             # A project's fixture has chosen its application's Region since the last call.
@@ -131,8 +131,6 @@ class Scope:
         self.environment.clear()
         self.environment.update(variables)
         self._seen_regions = {name: os.environ.get(name) for name in REGION_VARIABLES}
-        # Those since then were the plugin's own.
-        self._default_region.reads = reads
         # boto3's default session keeps the credentials and the Region that it has seen first.
         monkeypatch.setattr(boto3, "DEFAULT_SESSION", None)
 
@@ -231,6 +229,7 @@ class Scope:
         for cluster in self.clusters:
             cluster.unchecked_faults.clear()
             cluster.faulted_regions.clear()
+            cluster.allowed_unused_regions.clear()
 
     def report(self) -> str:
         """Lists the test's faults and requests."""

@@ -1,0 +1,41 @@
+"""The decision whether a fault has missed the program. The cluster's default Region is US, and the shell's is EU."""
+
+import pytest
+from pytest_meridian.default_region import ProgramRequest, RegionSource, missed_faults
+
+US, EU, AP = "us-east-1", "eu-west-1", "ap-south-1"
+DEFAULT, LITERAL, UNKNOWN = RegionSource.DEFAULT, RegionSource.LITERAL, RegionSource.UNKNOWN
+# The faulted Regions, those that the test chose, the requests, and the result.
+CASES = {
+    "no request": ({EU}, set(), [], set()),
+    "a Region computed in the test": ({EU}, set(), [(US, UNKNOWN, False)], {(EU, US)}),
+    "a Region computed at import": ({US}, set(), [(EU, UNKNOWN, False)], {(US, EU)}),
+    "a client without a Region": ({EU}, set(), [(US, DEFAULT, False)], {(EU, US)}),
+    "an early client of another profile": ({US}, set(), [(AP, DEFAULT, False)], {(US, AP)}),
+    "a literal": ({US}, set(), [(EU, LITERAL, False)], set()),
+    "a literal beside the program": ({US}, set(), [(EU, LITERAL, False), (EU, UNKNOWN, False)], {(US, EU)}),
+    "a request to a Region that is no default": ({US}, set(), [(AP, UNKNOWN, False)], set()),
+    "a fault in a Region that is no default": ({AP}, set(), [(US, DEFAULT, False)], set()),
+    "a fault in both defaults": ({US, EU}, set(), [(US, UNKNOWN, False)], set()),
+    "a failover": ({EU}, set(), [(EU, UNKNOWN, True), (US, UNKNOWN, False)], set()),
+    "a failover from the default": ({US}, set(), [(US, DEFAULT, True), (EU, UNKNOWN, False)], set()),
+    "a failover to the default": ({EU}, set(), [(EU, LITERAL, True), (US, DEFAULT, False)], set()),
+    "two clients without a Region": ({US}, set(), [(US, DEFAULT, True), (EU, DEFAULT, False)], {(US, EU)}),
+    "a request after the fault": ({EU}, set(), [(EU, UNKNOWN, False), (US, UNKNOWN, False)], {(EU, US)}),
+    "a request that meets another fault": ({EU, AP}, set(), [(AP, UNKNOWN, True), (US, UNKNOWN, False)], {(EU, US)}),
+    "the program follows the test's choice": ({US}, {EU}, [(EU, DEFAULT, False)], set()),
+    "the program ignores the test's choice": ({AP}, {AP}, [(US, UNKNOWN, False)], {(AP, US)}),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_a_fault_has_missed_if_the_program_may_have_taken_another_default(case):
+    faulted, chosen, requests, expected = CASES[case]
+    assert missed_faults(faulted, {US, EU}, chosen, {ProgramRequest(*request) for request in requests}) == expected
+
+
+@pytest.mark.parametrize("source", [LITERAL, UNKNOWN])
+@pytest.mark.parametrize("faulted", [US, EU])
+@pytest.mark.parametrize("called", [US, EU])
+def test_nothing_is_ambiguous_if_the_shell_and_the_cluster_agree(source, faulted, called):
+    assert missed_faults({faulted}, {US}, set(), {ProgramRequest(called, source, False)}) == set()
