@@ -21,6 +21,12 @@ assert {{name: value for name, value in os.environ.items() if name.startswith("A
 assert boto3.client("kms").meta.endpoint_url == {SHELL["AWS_ENDPOINT_URL_KMS"]!r}
 assert boto3.DEFAULT_SESSION.get_credentials().secret_key == "real"
 """
+PRELOADED = """
+import boto3, os
+KMS = boto3.client("kms", "us-east-1")
+REPEATS_SHELL = boto3.client("kms", "us-east-1", endpoint_url=os.environ["AWS_ENDPOINT_URL_KMS"])
+OTHER = boto3.client("kms", "us-east-1", endpoint_url=os.environ["STAND_IN"])
+"""
 
 
 def in_process(code: str, method: str = "forkserver") -> None:
@@ -111,7 +117,7 @@ def test_system_with_cleared_variables(kms_fresh: FreshKms, monkeypatch: pytest.
 
 
 def test_a_fork_server_preloads_a_client(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "preloaded.py").write_text("import boto3; KMS = boto3.client('kms', 'us-east-1')")
+    (tmp_path / "preloaded.py").write_text(PRELOADED)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
     server: Any = multiprocessing.forkserver._forkserver
     server._stop()
@@ -125,7 +131,12 @@ def test_a_process_inherits_that_client(kms_fresh: FreshKms) -> None:
     assert len(kms_fresh.client().list_keys()["Keys"]) == 2
 
 
-def test_so_does_the_import_of_its_target(kms_fresh: FreshKms, tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_preloaded_client_keeps_its_own_endpoint(kms_fresh: FreshKms) -> None:
+    in_process("import preloaded; preloaded.REPEATS_SHELL.create_key(); preloaded.OTHER.list_aliases()")
+    assert [call["operation"] for call in kms_fresh.calls()] == ["CreateKey"]
+
+
+def test_the_import_of_a_target(kms_fresh: FreshKms, tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     source = "import sys\nif early := sys.modules.get('preloaded'): early.KMS.create_key()\ndef run(): pass"
     (tmp_path / "target.py").write_text(source)
     monkeypatch.syspath_prepend(tmp_path)

@@ -498,7 +498,7 @@ def test_reused_workers_and_children_follow_the_running_test(pytester, pools, aw
     monkeypatch.setenv("PYTHONPATH", str(pools), prepend=os.pathsep)
     monkeypatch.setenv("AWS_MAX_ATTEMPTS", "1")
     run_inner(pytester, "inner_workers.py")
-    assert aws == []
+    assert len(aws) == 1 and b"ListAliases" in aws[0]
 
 
 def test_a_fault_that_has_tested_nothing_fails_its_test(pytester, aws):

@@ -10,7 +10,7 @@ import shlex
 import sys
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
-from multiprocessing import popen_forkserver
+from multiprocessing import forkserver, popen_forkserver
 from multiprocessing.pool import Pool, ThreadPool
 from multiprocessing.process import BaseProcess
 from subprocess import Popen
@@ -134,3 +134,12 @@ class _UnpicklesAs:
 def copy_environment(env: Any = None) -> Environment:
     """Copies `env`, or that of this process."""
     return {os.fsdecode(name): os.fsdecode(value) for name, value in (os.environ if env is None else env).items()}
+
+
+def _preload_plugin(preload: Callable[..., None], module_names: list[str], **options: Any) -> None:
+    """Only a client that is created after the plugin's import shows whether it has its own `endpoint_url`."""
+    preload([__name__, *module_names], **options)
+
+
+# Never undone, because the fork server may start before the first test.
+wrap(pytest.MonkeyPatch(), forkserver, "set_forkserver_preload", _preload_plugin)
