@@ -157,3 +157,22 @@ def test_a_promoted_key_still_takes_edits(project):
     clients.wait_primary(project.kms(), promoted, SECOND)
     assert project.start(key("ab", replicas=[SECOND])) == {"a": promoted, "b": promoted}
     assert project.start(key("ab", region=SECOND, replicas=[HOME])) == {"a": promoted, "b": promoted}
+
+
+def test_a_refused_seed_changes_nothing(project):
+    project.start(key("ab", id=ONE), key("", id=TWO))
+    assert "`material` has changed" in project.refusal(key("a", id=ONE), key("", id=TWO, material="A" * 43 + "="))
+    assert "ValidationException" in project.refusal(key("a", id=ONE), key("", id=OWN, material="AAAA"))
+    assert project.start() == {"a": ONE, "b": ONE}
+
+
+@pytest.mark.parametrize("project", [(HOME, SECOND)], indirect=True)
+def test_a_moved_alias_is_updated_and_a_description_reaches_the_replicas(project):
+    def created():
+        aliases = project.kms().list_aliases()["Aliases"]
+        return next(it["CreationDate"] for it in aliases if it["AliasName"] == "alias/b")
+
+    first, date = project.start(key("ab"), key("x", replicas=[SECOND])), created()
+    assert project.start(key("a"), key("xb", replicas=[SECOND], description="edited"))["b"] == first["x"]
+    assert created() == date
+    assert project.kms(SECOND).describe_key(KeyId="alias/b")["KeyMetadata"]["Description"] == "edited"

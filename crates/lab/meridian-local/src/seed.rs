@@ -2,8 +2,16 @@
 //! recorded fixtures name.
 
 mod apply;
+mod entries;
+mod execute;
 mod ignored;
 mod local_kms;
+mod observe;
+mod observed;
+mod plan;
+mod problem;
+mod record;
+mod seeder;
 
 use kms_config::policy_document;
 use kms_os::{file::read_text_file, table::escape_text};
@@ -19,13 +27,13 @@ use crate::{
     conventions::key_ids::fixed_id,
     error::{Error, SeedError, io_error},
 };
-pub(crate) use apply::copy_records;
+pub(crate) use record::copy_records;
 
 /// What the file says.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Seed {
-    /// The keys, made in their order.
+    /// The entries.
     #[serde(default, rename = "key")]
     pub keys: Vec<SeedKey>,
     #[serde(skip)]
@@ -71,6 +79,14 @@ pub struct SeedKey {
     rotates: bool,
     #[serde(skip)]
     is_disabled: bool,
+}
+
+impl SeedKey {
+    /// Returns the id, or else the first alias.
+    fn name(&self) -> Option<String> {
+        let id = self.id.as_deref().map(str::to_lowercase);
+        id.or_else(|| self.aliases.first().cloned())
+    }
 }
 
 impl Seed {

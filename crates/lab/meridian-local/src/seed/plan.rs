@@ -1,0 +1,349 @@
+//! Refuses a seed, or lists every change that it makes. It does no I/O.
+
+use kms_types::Region;
+use std::collections::BTreeSet;
+
+use super::{
+    entries::SeedEntry,
+    observed::{AliasTarget, ObservedCluster, ObservedKey},
+    problem::{SeedRefusal, SeedWarning},
+    record::{ENABLED, ROTATION, SeedRecord},
+};
+
+/// The fields that only a new key gets.
+const FIXED_FIELDS: [&str; 5] = ["material", "spec", "usage", "policy", "tags"];
+
+#[derive(Default)]
+pub(super) struct SeedPlan<'a> {
+    /// No two of them change the same key or alias.
+    pub keys: Vec<KeyPlan<'a>>,
+    /// The records of keys that the file does not list, without the aliases that it takes.
+    pub unlisted: Vec<SeedRecord>,
+    pub warnings: Vec<SeedWarning>,
+}
+
+pub(super) struct KeyPlan<'a> {
+    pub entry: &'a SeedEntry<'a>,
+    /// If the key is to be created, the record that it has until the changes are made.
+    pub create: Option<SeedRecord>,
+    pub changes: Vec<KeyChange<'a>>,
+    pub record: SeedRecord,
+    /// The file of an earlier record, which goes if the new one has another name.
+    pub replaces: Option<String>,
+    /// The entry has not been edited, so a refusal by KMS is due to a client and only warns.
+    pub is_unchanged: bool,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) enum KeyChange<'a> {
+    SetRotation,
+    Import,
+    SetEnabled,
+    SetDescription(&'a Region),
+    Replicate(&'a Region),
+    AwaitReplica(&'a Region),
+    CreateAlias(&'a Region, &'a str),
+    MoveAlias(&'a Region, &'a str),
+    DeleteAlias(&'a Region, &'a str),
+}
+
+pub(super) fn plan<'a>(
+    entries: &'a [SeedEntry<'a>],
+    records: &'a [SeedRecord],
+    observed: &'a ObservedCluster,
+) -> Result<SeedPlan<'a>, SeedRefusal> {
+    let account = entries.first().map(|entry| &entry.new.account);
+    let own = records.iter().filter(|old| Some(&old.account) == account);
+    let mut planner = Planner {
+        observed,
+        listed_ids: entries.iter().map(|entry| &entry.new.id).collect(),
+        recorded_ids: records.iter().map(|old| &old.id).collect(),
+        listed_aliases: entries
+            .iter()
+            .flat_map(|entry| entry.new.regional_aliases())
+            .collect(),
+        recorded_aliases: own.clone().flat_map(SeedRecord::regional_aliases).collect(),
+        plan: SeedPlan::default(),
+    };
+    for (entry, found) in entries.iter().zip(&observed.keys) {
+        let listings = entry
+            .new
+            .regions
+            .iter()
+            .filter_map(|region| observed.aliases.get(region));
+        let mut errors = listings.filter_map(|listing| listing.as_ref().err());
+        let name = entry.new.entry.clone();
+        match errors.next().map_or(found.as_ref(), Err) {
+            Ok(found) => planner.add(entry, found.as_ref())?,
+            Err(error) if entry.old.is_some_and(|old| is_unchanged(old, &entry.new)) => {
+                planner.warn(SeedWarning::Incomplete(name, error.clone()));
+            }
+            Err(error) => return Err(SeedRefusal::Unreadable(name, error.clone())),
+        }
+    }
+    // Such a key may be of another file, so it loses only the aliases that move to another key.
+    let listed = BTreeSet::from_iter(entries.iter().map(|entry| entry.new.file()));
+    for old in own.filter(|old| !listed.contains(&old.file())) {
+        let is_taken = |region, alias| planner.listed_aliases.contains(&(region, alias));
+        let kept = old
+            .aliases
+            .iter()
+            .filter(|&alias| !old.regions.iter().any(|region| is_taken(region, alias)));
+        let aliases = kept.cloned().collect();
+        planner.plan.unlisted.push(SeedRecord {
+            aliases,
+            ..old.clone()
+        });
+    }
+    Ok(planner.plan)
+}
+
+struct Planner<'a> {
+    observed: &'a ObservedCluster,
+    listed_ids: BTreeSet<&'a String>,
+    recorded_ids: BTreeSet<&'a String>,
+    listed_aliases: BTreeSet<(&'a Region, &'a String)>,
+    recorded_aliases: BTreeSet<(&'a Region, &'a String)>,
+    plan: SeedPlan<'a>,
+}
+
+impl<'a> Planner<'a> {
+    fn add(
+        &mut self,
+        entry: &'a SeedEntry<'a>,
+        found: Option<&ObservedKey>,
+    ) -> Result<(), SeedRefusal> {
+        let new = &entry.new;
+        // A record of another Region is another key's, unless the key is here too.
+        let old = entry
+            .old
+            .filter(|old| found.is_some() || old.file() == new.file());
+        let is_unchanged = old.is_some_and(|old| is_unchanged(old, new));
+        let mut record = new.clone();
+        if let Some(found) = found {
+            if let Some(field) = self.conflict(entry, found) {
+                return Err(SeedRefusal::FixedField(field, new.id.clone()));
+            }
+            if let Err(error) = &found.has_material {
+                record.digests.remove("material");
+                self.warn(SeedWarning::UncheckedMaterial(
+                    new.id.clone(),
+                    error.clone(),
+                ));
+            }
+            for field in &found.other_settings {
+                self.warn(SeedWarning::OtherSetting(field, new.id.clone()));
+            }
+        }
+        let mut changes = key_changes(entry, found);
+        changes.extend(self.alias_changes(entry, old, found.is_some()));
+        if found.is_some_and(|found| found.metadata.key_state.ends_with("Deletion")) {
+            changes.retain(|change| !matches!(change, KeyChange::AwaitReplica(_)));
+            let refused =
+                changes.extract_if(.., |change| !matches!(change, KeyChange::DeleteAlias(..)));
+            if refused.count() > 0 && !is_unchanged {
+                return Err(SeedRefusal::PendingDeletion(new.id.clone()));
+            }
+            self.warn(SeedWarning::PendingDeletion(new.id.clone()));
+        }
+        self.plan.keys.push(KeyPlan {
+            entry,
+            create: found.is_none().then(|| record_at_creation(entry, old)),
+            changes,
+            record,
+            replaces: old.map(SeedRecord::file),
+            is_unchanged,
+        });
+        Ok(())
+    }
+
+    /// Returns a field of the entry that the existing key cannot take.
+    fn conflict(&self, entry: &SeedEntry<'_>, found: &ObservedKey) -> Option<&'static str> {
+        let key = entry.key;
+        let metadata = &found.metadata;
+        let origin = if key.is_external {
+            "EXTERNAL"
+        } else {
+            "AWS_KMS"
+        };
+        let has_origin = key.is_external || key.material.is_some();
+        let loses_replica = metadata.members().any(|member| {
+            let mut recorded = entry.old.iter().flat_map(|old| &old.regions);
+            let region = recorded.find(|region| region.as_str() == member.region);
+            region.is_some_and(|region| {
+                self.observed.regions.contains(region) && !entry.new.regions.contains(region)
+            })
+        });
+        let edits = FIXED_FIELDS.map(|field| {
+            (
+                field,
+                entry.has_recorded(field) && is_edited(entry.old, &entry.new, field),
+            )
+        });
+        let mismatches = [
+            ("spec", key.spec.is_some() && key.spec != metadata.key_spec),
+            (
+                "usage",
+                key.usage.is_some() && key.usage != metadata.key_usage,
+            ),
+            (
+                "Origin",
+                has_origin && metadata.origin.as_deref() != Some(origin),
+            ),
+            ("material", found.has_material == Ok(false)),
+            (
+                "replicas",
+                !key.replicas.is_empty() && metadata.multi_region != Some(true),
+            ),
+            ("replicas", loses_replica),
+        ];
+        edits
+            .into_iter()
+            .chain(mismatches)
+            .find_map(|(field, differs)| differs.then_some(field))
+    }
+
+    fn alias_changes(
+        &mut self,
+        entry: &'a SeedEntry<'a>,
+        old: Option<&'a SeedRecord>,
+        exists: bool,
+    ) -> Vec<KeyChange<'a>> {
+        let new = &entry.new;
+        let observed = self.observed;
+        let mut changes = Vec::new();
+        for (region, alias) in old.into_iter().flat_map(SeedRecord::regional_aliases) {
+            // An alias that another entry takes is moved by that entry, so that it never vanishes.
+            let is_own = observed
+                .alias(region, alias)
+                .is_some_and(|target| target.id == new.id);
+            if is_own && !self.listed_aliases.contains(&(region, alias)) {
+                changes.push(KeyChange::DeleteAlias(region, alias));
+            }
+        }
+        for (region, alias) in BTreeSet::from_iter(new.regional_aliases()) {
+            let Some(target) = observed.alias(region, alias) else {
+                changes.push(KeyChange::CreateAlias(region, alias));
+                continue;
+            };
+            let is_clients = match old.filter(|old| !old.is_legacy()) {
+                _ if target.id == new.id => continue,
+                Some(old) => old.regions.contains(region) && old.aliases.contains(alias),
+                None if self.recorded_aliases.contains(&(region, alias)) => false,
+                None if exists => self.seems_moved(entry, alias, target),
+                None => *alias == new.entry && target.is_updated,
+            };
+            match is_clients {
+                true => self.warn(SeedWarning::MovedAlias(
+                    alias.clone(),
+                    region.clone(),
+                    new.entry.clone(),
+                )),
+                false => changes.push(KeyChange::MoveAlias(region, alias)),
+            }
+        }
+        changes
+    }
+
+    /// Judges an alias that no record lists. A seed that recorded none gave an alias only to its
+    /// own keys, and never updated it.
+    fn seems_moved(&self, entry: &SeedEntry<'_>, alias: &str, target: &AliasTarget) -> bool {
+        // An entry without an id got a second key if a client had deleted its first alias.
+        let is_seeded = self.listed_ids.contains(&target.id)
+            || entry.key.id.is_some() && self.recorded_ids.contains(&target.id);
+        target.is_updated || !is_seeded || alias == entry.new.entry
+    }
+
+    fn warn(&mut self, warning: SeedWarning) {
+        self.plan.warnings.push(warning);
+    }
+}
+
+fn key_changes<'a>(entry: &'a SeedEntry<'a>, found: Option<&ObservedKey>) -> Vec<KeyChange<'a>> {
+    let key = entry.key;
+    let new = &entry.new;
+    let old = entry.old.filter(|_| found.is_some());
+    let initial = if key.is_external {
+        "PendingImport"
+    } else {
+        "Enabled"
+    };
+    let state = found.map_or(initial, |found| &found.metadata.key_state);
+    let is_member = |region: &&Region| {
+        let mut members = found.into_iter().flat_map(|found| found.metadata.members());
+        **region == entry.region || members.any(|member| member.region == region.as_str())
+    };
+    let mut changes = Vec::new();
+    if is_edited(old, new, ROTATION) {
+        changes.push(KeyChange::SetRotation);
+    }
+    // If the material is recorded, a client has deleted it.
+    let was_imported = found.is_some() && entry.has_recorded("material");
+    let imports = state == "PendingImport" && key.material.is_some() && !was_imported;
+    if imports {
+        changes.push(KeyChange::Import);
+    }
+    // A key without material has no such switch.
+    let has_switch = state != "PendingImport" || imports;
+    if has_switch && is_edited(old, new, ENABLED) && key.is_disabled != (state == "Disabled") {
+        changes.push(KeyChange::SetEnabled);
+    }
+    if found.is_some() && entry.has_recorded("description") && is_edited(old, new, "description") {
+        changes.extend(
+            new.regions
+                .iter()
+                .filter(is_member)
+                .map(KeyChange::SetDescription),
+        );
+    }
+    let replicas = key.replicas.iter();
+    changes.extend(
+        replicas
+            .clone()
+            .filter(|region| !is_member(region))
+            .map(KeyChange::Replicate),
+    );
+    let is_ready =
+        |region: &&Region| is_member(region) && old.is_some_and(|old| old.regions.contains(region));
+    changes.extend(
+        replicas
+            .filter(|region| !is_ready(region))
+            .map(KeyChange::AwaitReplica),
+    );
+    changes
+}
+
+/// Leaves out what CreateKey cannot set, so that the next start completes an interrupted one.
+fn record_at_creation(entry: &SeedEntry<'_>, old: Option<&SeedRecord>) -> SeedRecord {
+    let mut record = entry.new.clone();
+    record.regions.truncate(1);
+    record
+        .aliases
+        .retain(|alias| old.is_some_and(|old| old.aliases.contains(alias)));
+    let material = entry.key.is_external.then_some("material");
+    for field in [ENABLED, ROTATION].into_iter().chain(material) {
+        record.digests.remove(field);
+    }
+    record
+}
+
+fn is_edited(old: Option<&SeedRecord>, new: &SeedRecord, field: &str) -> bool {
+    old.and_then(|old| old.digests.get(field)) != new.digests.get(field)
+}
+
+fn is_unchanged(old: &SeedRecord, new: &SeedRecord) -> bool {
+    let is_same = |field: &str| !is_edited(Some(old), new, field);
+    let is_recorded = |field: &&str| old.digests.contains_key(*field);
+    let has_same_rest = old.aliases == new.aliases
+        && old.regions == new.regions
+        && is_same(ENABLED)
+        && is_same(ROTATION);
+    let mut fields = FIXED_FIELDS
+        .into_iter()
+        .chain(["description"])
+        .filter(is_recorded);
+    fields.all(is_same) && (old.is_legacy() || has_same_rest)
+}
+
+#[cfg(test)]
+mod tests;

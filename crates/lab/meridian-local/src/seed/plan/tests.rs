@@ -1,0 +1,225 @@
+use kms_client::{CallFailure, KeyMetadata};
+use proptest::prelude::*;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::seed::{Seed, SeedKey, entries};
+
+/// A cluster with one Region, in which plans are executed without requests.
+#[derive(Clone, Default)]
+struct Model {
+    /// The entry from which each key was created, by the key's id.
+    keys: BTreeMap<String, SeedKey>,
+    /// The target of each alias, and whether the alias has been updated.
+    aliases: BTreeMap<String, (String, bool)>,
+    records: BTreeMap<String, SeedRecord>,
+    state: Option<&'static str>,
+    warnings: Vec<String>,
+}
+
+impl Model {
+    fn seeded(file: &str) -> Self {
+        let mut model = Self::default();
+        model.start(file).unwrap();
+        model
+    }
+
+    /// Returns the changes. `file` has the fields of one entry on each line, separated by `;`.
+    fn start(&mut self, file: &str) -> Result<Vec<String>, SeedRefusal> {
+        let tables = file
+            .lines()
+            .map(|line| format!("[[key]]\n{}\n", line.replace(';', "\n")));
+        let seed: Seed = kms_config::parse_toml(&String::from_iter(tables)).unwrap();
+        let region: Region = "us-east-1".parse().unwrap();
+        let records = Vec::from_iter(self.records.values().cloned());
+        let mut entries = entries::list(&seed.keys, "test", &region)?;
+        let aliases = self.aliases.clone().into_iter();
+        let aliases =
+            aliases.map(|(alias, (id, is_updated))| (alias, AliasTarget { id, is_updated }));
+        let mut observed = ObservedCluster::default();
+        observed.aliases.insert(region, Ok(aliases.collect()));
+        entries::match_keys(&mut entries, &records, &observed);
+        observed.keys = entries
+            .iter()
+            .map(|entry| Ok(self.observe(entry)))
+            .collect();
+        let plan = plan(&entries, &records, &observed)?;
+        self.warnings = plan.warnings.iter().map(ToString::to_string).collect();
+        self.records
+            .extend(plan.unlisted.into_iter().map(|old| (old.id.clone(), old)));
+        Ok(plan
+            .keys
+            .into_iter()
+            .flat_map(|key| self.execute(key))
+            .collect())
+    }
+
+    fn observe(&self, entry: &SeedEntry<'_>) -> Option<ObservedKey> {
+        let key = self.keys.get(&entry.new.id)?;
+        let metadata = json!({ "KeyMetadata": {
+            "KeyId": entry.new.id,
+            "Arn": "",
+            "KeyState": self.state.unwrap_or("Enabled"),
+            "KeySpec": key.spec.as_deref().unwrap_or("SYMMETRIC_DEFAULT"),
+            "Origin": "AWS_KMS",
+        }});
+        let has_material = match &entry.key.material {
+            Some(_) if entry.has_recorded("material") => Ok(true),
+            Some(_) if self.state == Some("Disabled") => Err(CallFailure {
+                status: 400,
+                code: "DisabledException".into(),
+                message: String::new(),
+            }),
+            Some(_) => Ok(entry.key.material == key.material),
+            None => Ok(true),
+        };
+        Some(ObservedKey {
+            metadata: KeyMetadata::parse(&metadata).unwrap(),
+            has_material,
+            other_settings: Vec::new(),
+        })
+    }
+
+    fn execute(&mut self, mut plan: KeyPlan<'_>) -> Vec<String> {
+        let mut done = Vec::new();
+        if plan.create.is_some() {
+            plan.record.id = plan
+                .entry
+                .key
+                .id
+                .clone()
+                .unwrap_or(format!("drawn{}", self.keys.len()));
+            self.keys
+                .insert(plan.record.id.clone(), plan.entry.key.clone());
+            done.push("CreateKey".to_owned());
+        }
+        let id = &plan.record.id;
+        for change in plan.changes {
+            let is_accepted = match change {
+                KeyChange::CreateAlias(_, alias) => self
+                    .aliases
+                    .insert(alias.into(), (id.clone(), false))
+                    .is_none(),
+                KeyChange::MoveAlias(_, alias) => self
+                    .aliases
+                    .insert(alias.into(), (id.clone(), true))
+                    .is_some(),
+                KeyChange::DeleteAlias(_, alias) => self.aliases.remove(alias).is_some(),
+                _ => true,
+            };
+            assert!(is_accepted, "KMS would refuse {change:?}");
+            done.extend(format!("{change:?}").split('(').next().map(str::to_owned));
+        }
+        self.records.insert(id.clone(), plan.record);
+        done
+    }
+
+    fn move_alias(&mut self, alias: &str, id: &str) {
+        self.aliases.insert(alias.into(), (id.into(), true));
+    }
+}
+
+const NOTHING: [&str; 0] = [];
+
+#[test]
+fn a_key_without_a_record_is_refused_only_if_it_differs() {
+    let file = "id='k'; aliases=['alias/a']; spec='HMAC_256'; material='one'; tags={a='b'}";
+    let mut model = Model::seeded(file);
+    model.records.clear();
+    for (field, from, to) in [("material", "one", "two"), ("spec", "256", "512")] {
+        let refusal = SeedRefusal::FixedField(field, "k".into());
+        assert_eq!(model.start(&file.replace(from, to)), Err(refusal));
+    }
+    assert_eq!(model.start(file).unwrap(), NOTHING);
+    assert_eq!(model.warnings, NOTHING);
+}
+
+#[test]
+fn material_that_cannot_be_checked_warns_and_is_checked_at_the_next_start() {
+    let mut model = Model::seeded("id='k'; material='one'");
+    model.records.clear();
+    model.state = Some("Disabled");
+    assert_eq!(model.start("id='k'; material='two'").unwrap(), NOTHING);
+    assert!(model.warnings[0].starts_with("cannot check"));
+    model.state = None;
+    assert!(model.start("id='k'; material='two'").is_err());
+    assert!(model.start("id='k'; material='one'").is_ok());
+}
+
+#[test]
+fn an_alias_that_another_entry_takes_is_moved_and_not_deleted() {
+    let mut model = Model::seeded("id='k'; aliases=['alias/a', 'alias/b']\nid='l'");
+    let changes = model.start("id='k'\nid='l'; aliases=['alias/a']").unwrap();
+    assert_eq!(changes, ["DeleteAlias", "MoveAlias"]);
+}
+
+#[test]
+fn an_alias_that_a_client_has_moved_stays_with_or_without_records() {
+    let file = "id='k'; aliases=['alias/a']\naliases=['alias/b']\naliases=['alias/c', 'alias/d']";
+    for has_records in [true, false] {
+        let mut model = Model::seeded(file);
+        model.move_alias("alias/a", "drawn1");
+        model.move_alias("alias/d", "k");
+        model.records.retain(|_, _| has_records);
+        assert_eq!(model.start(file).unwrap(), NOTHING);
+        assert_eq!(model.warnings.len(), 2);
+    }
+}
+
+#[test]
+fn a_key_that_is_pending_deletion_can_only_lose_aliases() {
+    let mut model = Model::seeded("id='k'; aliases=['alias/a']");
+    model.state = Some("PendingDeletion");
+    let refusal = SeedRefusal::PendingDeletion("k".into());
+    assert_eq!(model.start("id='k'; aliases=['alias/b']"), Err(refusal));
+    assert_eq!(model.start("id='k'").unwrap(), ["DeleteAlias"]);
+}
+
+#[test]
+fn an_invalid_or_repeated_alias_is_refused() {
+    let start = |file| Model::default().start(file).unwrap_err();
+    assert_eq!(
+        start("aliases=['a']"),
+        SeedRefusal::InvalidAlias("a".into())
+    );
+    let repeated = start("aliases=['alias/a']\nid='k'; aliases=['alias/a']");
+    assert_eq!(repeated, SeedRefusal::Repeated("alias/a".into()));
+}
+
+/// Distributes five aliases over two entries with ids and two without, or leaves them out.
+fn file(owners: [usize; 5]) -> String {
+    let entries = ["id='k';", "id='l';", "", ""].into_iter().enumerate();
+    let lines = entries.filter_map(|(entry, id)| {
+        let aliases = (0..5).filter(|alias| owners[*alias] == entry);
+        let aliases = Vec::from_iter(aliases.map(|alias| format!("alias/{alias}")));
+        (!id.is_empty() || !aliases.is_empty()).then(|| format!("{id} aliases={aliases:?}\n"))
+    });
+    lines.collect()
+}
+
+proptest! {
+    #[test]
+    fn after_any_edits_the_aliases_follow_the_file_and_a_second_start_changes_nothing(
+        edits in prop::collection::vec(prop::array::uniform5(0..5_usize), 1..6),
+    ) {
+        let mut model = Model::default();
+        for owners in edits {
+            model.start(&file(owners)).unwrap();
+            let listed = Vec::from_iter((0..5).filter(|alias| owners[*alias] < 4));
+            let target = |alias: usize| &model.aliases[&format!("alias/{alias}")].0;
+            for &alias in &listed {
+                if let Some(id) = ["k", "l"].get(owners[alias]) {
+                    prop_assert_eq!(target(alias), id);
+                }
+                for &other in &listed {
+                    prop_assert_eq!(target(alias) == target(other), owners[alias] == owners[other]);
+                }
+            }
+            prop_assert_eq!(model.start(&file(owners)).unwrap(), NOTHING);
+            let mut unrecorded = model.clone();
+            unrecorded.records.clear();
+            prop_assert_eq!(unrecorded.start(&file(owners)).unwrap(), NOTHING);
+        }
+    }
+}
