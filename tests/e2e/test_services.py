@@ -240,6 +240,12 @@ class TestSecretsManager:
         cloud.root("kms", FAR).disable_key(KeyId=key)
         with fails("DecryptionFailure"):
             far.get_secret_value(SecretId=name)
+        if cloud.emulator.name == "moto":  # MiniStack cannot remove a replica.
+            home.remove_regions_from_replication(SecretId=name, RemoveReplicaRegions=[FAR])
+            home.replicate_secret_to_regions(SecretId=name, AddReplicaRegions=[{"Region": FAR, "KmsKeyId": key}])
+            cloud.root("kms", FAR).enable_key(KeyId=key)
+            home.put_secret_value(SecretId=name, SecretString="z")
+            assert [it["Status"] for it in home.describe_secret(SecretId=name)["ReplicationStatus"]] == ["Failed"]
 
     def test_a_secret_of_the_same_name_is_no_replica(self, cloud: Cloud) -> None:
         home, far, name = cloud.root("secretsmanager"), cloud.root("secretsmanager", FAR), unique()

@@ -121,7 +121,7 @@ impl Call {
 
     /// Returns the bucket, table, parameter, secret or queue that the request names.
     pub fn resource(&self) -> Option<String> {
-        Some(resource_name(&self.resource_id()?).to_owned())
+        Some(resource_name(self.service(), &self.resource_id()?).to_owned())
     }
 
     /// Like [`Self::resource`], but as the request has it, which may be an ARN.
@@ -521,7 +521,7 @@ fn describes_body(header: &str) -> bool {
 }
 
 /// A program may write a secret, table or parameter by its name, and read it by its ARN.
-fn resource_name(id: &str) -> &str {
+fn resource_name<'a>(service: &str, id: &'a str) -> &'a str {
     let resource = id
         .strip_prefix("arn:")
         .and_then(|arn| arn.splitn(5, ':').nth(4));
@@ -537,7 +537,7 @@ fn resource_name(id: &str) -> &str {
         // The ARN of `/flag` is that of `flag`.
         _ => id
             .strip_prefix('/')
-            .filter(|it| !it.contains('/'))
+            .filter(|it| service == "ssm" && !it.contains('/'))
             .unwrap_or(id),
     }
 }
@@ -551,13 +551,17 @@ mod tests {
         for (resource, name) in [
             ("secret:prod/db-login-Ab12Cd", "prod/db-login"),
             ("secret:prod/db-login", "prod/db-login"),
+            ("secret:/db-Ab12Cd", "/db"),
             ("table/orders", "orders"),
             ("parameter/flag", "flag"),
             ("parameter/prod/flag", "/prod/flag"),
         ] {
-            assert_eq!(resource_name(&format!("arn:aws:s:r:1:{resource}")), name);
-            assert_eq!(resource_name(name), name);
+            assert_eq!(
+                resource_name("s", &format!("arn:aws:s:r:1:{resource}")),
+                name
+            );
+            assert_eq!(resource_name("s", name), name);
         }
-        assert_eq!(resource_name("/flag"), "flag");
+        assert_eq!(resource_name("ssm", "/flag"), "flag");
     }
 }

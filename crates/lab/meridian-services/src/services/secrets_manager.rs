@@ -310,6 +310,14 @@ async fn add_replicas(context: &Context, description: &Value, input: &Value) -> 
             }
             Err(error) => Some(replication_failure(error)),
         };
+        // The record of a removed replica stays, and must not make a failed one count as a copy.
+        if failure.is_some()
+            && !load(context, arn)?.replicas.contains_key(region)
+            && load(context, &replica)?.replica_key.is_some()
+        {
+            let forget = |it: &mut Secret| it.replica_key = None;
+            context.store().update(&replica, forget).await?;
+        }
         set_replica(
             context,
             arn,
