@@ -188,9 +188,11 @@ def assert_right_causes(configuration, report):
 
 def without_details(members):
     """Empties what the judge never reads, so that a recording is small and has no session token."""
-    for name in members.keys() & {"session_token", "parameters", "context", "fingerprint"}:
-        # A request keeps the names of its context, which tell jobs apart.
-        members[name] = members[name] if isinstance(members[name], list) else None
+    for name in members.keys() & {"session_token", "parameters", "fingerprint"}:
+        members[name] = None
+    # The names in a context tell jobs and libraries apart.
+    if isinstance(members.get("context"), dict):
+        members["context"] = dict.fromkeys(members["context"])
     for name in members.keys() & ONLY_PRESENCE:
         if isinstance(members[name], str):
             members[name] = "-"

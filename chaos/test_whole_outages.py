@@ -34,6 +34,7 @@ DEFECTS = {
     "stale-alias": ("return", "alias"),
     "legacy": ("earlier-data", "single-region-key"),
     "weak-hierarchical": ("serving", "service-dependency"),
+    "weak-keyring": ("return", "partial-failover"),
     "weak-s3-client": ("earlier-data", "single-region-key"),
     "weak-dynamodb-client": ("earlier-data", "single-region-key"),
     "weak-mongodb": ("serving", "no-failover"),
@@ -65,11 +66,11 @@ def get(path):
     return ["curl", "-fsS", URL + path]
 
 
-def run_drill(directory, kind, *flags, **variables):
+def run_drill(directory, kind, *flags, check="/old", **variables):
     service, environment, moto = prepare(directory, kind, **variables)
     command = [settings.BINARY, "drill", "aws-outage", "--json", "--emulator", moto, *flags]
     command += ["--setup", shlex.join([*service, "setup"]), "--probe", f"{URL}/work"]
-    command += ["--check", shlex.join(get("/old")), "--", *service, "8080"]
+    command += ["--check", shlex.join(get(check)), "--", *service, "8080"]
     with network.isolated(directory):
         done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=900)
     assert done.stdout, done.stderr[-3000:]
@@ -116,7 +117,8 @@ def test_a_real_outage_breaks_exactly_the_weak_services(binary, tmp_path, kind):
 @pytest.mark.parametrize("kind", chosen_kinds())
 def test_the_drill_finds_that_and_names_the_cause(binary, tmp_path_factory, kind):
     def case():
-        report, claims = run_drill(tmp_path_factory.mktemp(kind), kind)
+        check = "/some" if kind.endswith("keyring") else "/old"
+        report, claims = run_drill(tmp_path_factory.mktemp(kind), kind, check=check)
         drills.require_outcome(report, "failed" if kind in WEAK else "passed")
         findings = report["application"]["findings"]
         if kind in CORRECT:
@@ -142,5 +144,15 @@ def test_a_cache_that_outlasts_the_hold_needs_a_longer_one(binary, tmp_path_fact
         assert "served from a cache" in claims["serving"]["evidence"] and "--hold" in claims["serving"]["evidence"]
         report, _ = run_drill(tmp_path_factory.mktemp(kind), kind, "--hold", "3m", CACHE_S="100")
         drills.require_outcome(report, verdict)
+
+    until_judged(case)
+
+
+@pytest.mark.full
+def test_a_strict_keyring_does_not_pass_with_a_check_of_old_data(binary, tmp_path_factory):
+    def case():
+        report, claims = run_drill(tmp_path_factory.mktemp("keyring"), "weak-keyring")
+        assert report["verdict"] != "passed"
+        assert claims["return"]["state"] == "not-checked" and "keyring" in claims["return"]["evidence"]
 
     until_judged(case)

@@ -1,4 +1,4 @@
-"""The records of outage_service.py, as four client-side encryption libraries write them.
+"""The records of outage_service.py, as client-side encryption libraries write them.
 
 Each library is imported by the class that uses it, because loading all of them would slow every start.
 """
@@ -24,7 +24,38 @@ class LibraryRecords(Records):
         return str(self.service.settings["keys"][region])
 
 
-class Hierarchical(LibraryRecords):
+class Keyring(LibraryRecords):
+    """The Encryption SDK, with one KMS keyring for each Region."""
+
+    def is_outage(self, error: Exception) -> bool:
+        return "No Encrypted Data Keys found to match" not in repr(error)
+
+    def keyring(self, providers: Any, region: str) -> Any:
+        from aws_cryptographic_material_providers.mpl import models
+
+        key = {"kms_key_id": self.key(region), "kms_client": self.service.client("kms", region)}
+        if self.service.design.at_home == "strict-keyring" and region == HOME:
+            return providers.create_aws_kms_keyring(models.CreateAwsKmsKeyringInput(**key))
+        return providers.create_aws_kms_mrk_keyring(models.CreateAwsKmsMrkKeyringInput(**key))
+
+    def call(self, region: str, operation: str, source: bytes) -> bytes:
+        import aws_encryption_sdk
+        from aws_cryptographic_material_providers.mpl import AwsCryptographicMaterialProviders
+        from aws_cryptographic_material_providers.mpl.config import MaterialProvidersConfig
+
+        if region not in self.cache:
+            self.cache[region] = 0, self.keyring(AwsCryptographicMaterialProviders(MaterialProvidersConfig()), region)
+        client = aws_encryption_sdk.EncryptionSDKClient()
+        return bytes(getattr(client, operation)(source=source, keyring=self.cache[region][1])[0])
+
+    def write(self, region: str, name: str) -> None:
+        self.service.put(region, name, self.call(region, "encrypt", TEXT))
+
+    def read(self, region: str, name: str) -> None:
+        assert self.call(region, "decrypt", self.service.get(region, name)) == TEXT
+
+
+class Hierarchical(Keyring):
     """The Encryption SDK, with branch keys in a DynamoDB table."""
 
     def key_store(self, region: str) -> Any:
@@ -48,26 +79,12 @@ class Hierarchical(LibraryRecords):
         create_table(self.service.session, "branch-keys", keys, is_global=self.service.design.at_home != "key-store")
         self.key_store(HOME).create_key(CreateKeyInput(branch_key_identifier="main", encryption_context={"a": "b"}))
 
-    def call(self, region: str, operation: str, source: bytes) -> bytes:
-        import aws_encryption_sdk
-        from aws_cryptographic_material_providers.mpl import AwsCryptographicMaterialProviders
-        from aws_cryptographic_material_providers.mpl.config import MaterialProvidersConfig
+    def keyring(self, providers: Any, region: str) -> Any:
         from aws_cryptographic_material_providers.mpl.models import CreateAwsKmsHierarchicalKeyringInput
 
-        if region not in self.cache:
-            ttl_s = int(self.service.design.cache_s)
-            store = self.key_store(region)
-            settings = CreateAwsKmsHierarchicalKeyringInput(key_store=store, branch_key_id="main", ttl_seconds=ttl_s)
-            providers = AwsCryptographicMaterialProviders(MaterialProvidersConfig())
-            self.cache[region] = 0, providers.create_aws_kms_hierarchical_keyring(settings)
-        client = aws_encryption_sdk.EncryptionSDKClient()
-        return bytes(getattr(client, operation)(source=source, keyring=self.cache[region][1])[0])
-
-    def write(self, region: str, name: str) -> None:
-        self.service.put(region, name, self.call(region, "encrypt", TEXT))
-
-    def read(self, region: str, name: str) -> None:
-        assert self.call(region, "decrypt", self.service.get(region, name)) == TEXT
+        store, ttl_s = self.key_store(region), int(self.service.design.cache_s)
+        settings = CreateAwsKmsHierarchicalKeyringInput(key_store=store, branch_key_id="main", ttl_seconds=ttl_s)
+        return providers.create_aws_kms_hierarchical_keyring(settings)
 
 
 class S3Client(LibraryRecords):
@@ -163,4 +180,10 @@ class MongoDb(LibraryRecords):
         assert TEXT in self.encrypter(region).decrypt(self.service.get(region, name))
 
 
-RECORDS = {"hierarchical": Hierarchical, "s3-client": S3Client, "dynamodb-client": DynamoDbClient, "mongodb": MongoDb}
+RECORDS = {
+    "hierarchical": Hierarchical,
+    "keyring": Keyring,
+    "s3-client": S3Client,
+    "dynamodb-client": DynamoDbClient,
+    "mongodb": MongoDb,
+}

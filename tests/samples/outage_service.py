@@ -1,7 +1,8 @@
 """A web service that draws its design from a seed: `outage_service.py SEED setup|show|PORT`.
 
-`/work` writes a record and reads it back, `/old` reads the setup's record, and `/all` reads every record. The design is
-a correct one with at most one defect, which shows only if an outage takes a whole Region, lasts, and ends.
+`/work` writes a record and reads it back, `/old` reads the setup's record, `/all` reads every record, and `/some` about
+ten. The design is a correct one with at most one defect, which shows only if an outage takes a whole Region, lasts, and
+ends.
 """
 
 import contextlib
@@ -47,6 +48,7 @@ AT_START: dict[str, list[Any]] = {
 NO_CACHE: dict[str, list[Any]] = {"cache_s": [0]}
 LIBRARIES: dict[str, dict[str, list[Any]]] = {
     "hierarchical": {"store": ["files"], "cache_s": [14]},
+    "keyring": {"store": ["files"], **NO_CACHE},
     "s3-client": {"store": ["bucket"], **NO_CACHE},
     "dynamodb-client": {"store": ["table"], **NO_CACHE},
     "mongodb": {"store": ["files"], "cache_s": [14]},
@@ -77,6 +79,7 @@ WEAK: dict[str, dict[str, list[Any]]] = {
     "stale-alias": {"keys": ["stale-alias"]},
     "legacy": {"keys": ["legacy"]},
     "weak-hierarchical": LIBRARIES["hierarchical"] | {"at_home": ["key-store"]},
+    "weak-keyring": LIBRARIES["keyring"] | {"at_home": ["strict-keyring"]},
     "weak-s3-client": LIBRARIES["s3-client"] | {"keys": ["unrelated"]},
     "weak-dynamodb-client": LIBRARIES["dynamodb-client"] | {"keys": ["unrelated"]},
     "weak-mongodb": LIBRARIES["mongodb"] | {"at_home": ["key-store"]},
@@ -353,7 +356,9 @@ class Service:
             print(name, file=names)
 
     def handle(self, path: str) -> None:
-        names = {"/old": ["old"], "/all": pathlib.Path("names").read_text().split()}.get(path, [str(time.time_ns())])
+        every = pathlib.Path("names").read_text().split()
+        some = every[:: len(every) // 10 + 1]
+        names = {"/old": ["old"], "/all": every, "/some": some}.get(path, [str(time.time_ns())])
 
         def job(region: str) -> None:
             self.renew_session(region)

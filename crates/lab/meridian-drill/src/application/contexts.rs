@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_PAIRS: usize = 100_000;
 /// The AWS Encryption SDK draws this anew for each message, so also when it fails over.
-const SIGNING_KEY_PAIR: &str = "aws-crypto-public-key=";
+pub(super) const SIGNING_KEY_NAME: &str = "aws-crypto-public-key";
 /// Stands for the pairs beyond a limit.
 const UNRECORDED: &str = "";
 /// A pair that fails only for a moment of one loss may be the id of one record.
@@ -51,7 +51,7 @@ impl ContextLog {
         let lasting = request
             .context
             .iter()
-            .filter(|it| !it.starts_with(SIGNING_KEY_PAIR));
+            .filter(|it| it.split('=').next() != Some(SIGNING_KEY_NAME));
         for pair in lasting.chain([&names]) {
             if pairs.len() >= MAX_PAIRS && !pairs.contains_key(pair) {
                 is_cut = true;

@@ -8,7 +8,7 @@ use meridian_replicas::Decryption;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::earlier::needs_kms_to_verify;
+use super::{contexts::SIGNING_KEY_NAME, earlier::needs_kms_to_verify};
 
 const MAX_PER_KEY: usize = 1_000;
 const MAX_CIPHERTEXTS: usize = 10_000;
@@ -30,6 +30,9 @@ pub(super) struct DataItem {
     was_decrypted: bool,
     /// The source of a ReEncrypt request is usually discarded, so it is no copy of the result.
     was_reencrypted: bool,
+    /// The Regions that the application has asked to decrypt it, with or without success.
+    #[serde(default)]
+    presented_in: BTreeSet<Region>,
     /// The drill's attempt in the Region that it comes from, as soon as it was recorded.
     pub(super) at_home: Option<Decryption>,
     /// The drill's attempts in the surviving Regions.
@@ -108,12 +111,24 @@ pub(super) struct OutageWrites {
     /// Why the returned Region cannot read some of them.
     pub(super) obstacle: Option<KeyObstacle>,
     pub(super) has_unchecked: bool,
+    /// Whether some are in messages of the Encryption SDK, whose keyrings select data keys by their
+    /// ARN before they call KMS.
+    has_messages: bool,
+    /// Whether the application has asked a lost Region for one of those, and so accepts its ARN.
+    is_asked_at_home: bool,
 }
 
 enum Readability<'a> {
     Readable,
     Unreadable(&'a Obstacle),
     Unknown,
+}
+
+impl OutageWrites {
+    /// Whether a keyring may refuse them in the returned Region, although KMS would not.
+    pub(super) fn needs_keyring(&self) -> bool {
+        self.has_messages && !self.is_asked_at_home
+    }
 }
 
 impl DataItem {
@@ -203,6 +218,9 @@ impl DataLedger {
             .get(&name)
             .and_then(|at| self.items.get_mut(*at))
         {
+            if used.is_presented && seen_ms.is_some() {
+                item.presented_in.insert(used.key.region.clone());
+            }
             if was_decrypted && !item.was_decrypted || item.seen_ms.is_none() && seen_ms.is_some() {
                 item.seen_ms = item.seen_ms.or(seen_ms);
                 item.was_decrypted = was_decrypted;
@@ -253,6 +271,7 @@ impl DataLedger {
             seen_ms,
             was_decrypted,
             was_reencrypted: false,
+            presented_in: BTreeSet::new(),
             at_home: None,
             elsewhere: BTreeMap::new(),
         });
@@ -295,6 +314,11 @@ impl DataLedger {
             };
             let writes = all.entry(&item.used.key).or_default();
             writes.items.insert(position);
+            if item.used.context.get(SIGNING_KEY_NAME).is_some() {
+                let mut homes = back.survivors.iter();
+                writes.has_messages = true;
+                writes.is_asked_at_home |= homes.any(|it| item.presented_in.contains(it));
+            }
             match self.readability(item, &back) {
                 Readability::Readable => {}
                 Readability::Unknown => writes.has_unchecked = true,

@@ -223,7 +223,7 @@ impl RecordedRun<'_> {
     /// Whether the user accepts that the data of the key with these names is unreadable.
     fn accepts(&self, names: &BTreeSet<String>) -> bool {
         let mut accepted = self.plan.accept_unreadable.iter();
-        accepted.any(|it| names.contains(key_name(it)))
+        accepted.any(|it| names.iter().any(|name| is_named(name, it)))
     }
 
     fn rto_ms(&self) -> Option<u64> {
@@ -252,6 +252,11 @@ impl RecordedRun<'_> {
                         || loss.is_some_and(|loss| loss.lost.contains(&it.target.region)))
             })
     }
+}
+
+/// Whether the user's word names this key or resource. The parameter `/flag` is recorded as `flag`.
+fn is_named(name: &str, word: &str) -> bool {
+    name == key_name(word) || Some(name) == word.strip_prefix('/')
 }
 
 impl Judgement {

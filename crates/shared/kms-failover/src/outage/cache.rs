@@ -78,7 +78,10 @@ impl CacheState {
         let is_one_time = |job: &KeyJob| {
             let mut same = before.iter().filter(|it| it.job == *job);
             let makes_token = matches!(job.operation.as_str(), "Sign" | "GenerateMac");
-            let is_excusable = is_for_probes && !job.makes_data_key() && !makes_token;
+            // A hierarchical keyring unwraps its branch key again when its time to live ends.
+            let is_branch_key = job.context.iter().any(|it| it == "branch-key-id");
+            let is_excusable =
+                is_for_probes && !job.makes_data_key() && !makes_token && !is_branch_key;
             same.all(|it| it.kind == TrafficKind::Setting || is_excusable && it.is_at_start)
         };
         let open = unrepeated(before, during);
@@ -250,7 +253,12 @@ mod tests {
     fn other_designs_are_held_only_while_a_cache_is_possible() {
         let cached = "GenerateDataKey:a@home ^Decrypt:secret@home";
         let beside_writes = |name| format!("{name}@home Encrypt:a@home");
-        for name in ["Decrypt:b", "^Sign:b", "^GenerateDataKey:b"] {
+        for name in [
+            "Decrypt:b",
+            "^Sign:b",
+            "^GenerateDataKey:b",
+            "^Decrypt:b:branch-key-id",
+        ] {
             let found = state(&beside_writes(name), "!Encrypt:a@spare", 1);
             assert_eq!(found, Unrepeated(job(name.trim_start_matches('^'))));
         }

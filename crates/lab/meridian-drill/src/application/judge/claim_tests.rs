@@ -627,7 +627,8 @@ fn a_health_check_in_a_survivor_does_not_outlast_a_cached_key() {
     assert!(serving.state == NotChecked && serving.evidence.contains("repeat GenerateDataKey"));
     let at_ms = run.faults[0].from_ms + 3_000;
     generate(&mut run, SPARE, at_ms);
-    assert_eq!(state(&run.judge(true, &[]), Claim::Serving), Shown);
+    let serving = run.judge(true, &[]).claims[0].clone();
+    assert!(serving.state == Shown && serving.evidence.contains("raise --hold"));
 }
 
 #[test]
@@ -780,6 +781,52 @@ fn what_the_returned_region_cannot_read_refutes_the_return_unless_the_service_re
 }
 
 #[test]
+fn a_keyring_must_ask_for_a_message_from_the_outage() {
+    let message = || {
+        let mut run = Simulation::run(correct());
+        let mut items = run.evidence.data.items.iter_mut();
+        let item = items.find(|it| it.used.key.region.as_str() == SPARE);
+        let used = &mut item.unwrap().used;
+        used.context = serde_json::json!({ "aws-crypto-public-key": "A" });
+        let data = used.fingerprint.unwrap();
+        (run, data)
+    };
+    let in_outage_ms = message().0.faults[0].from_ms + 500;
+    let returned_ms = message().0.now_ms;
+    for (region, at_ms, result, expected) in [
+        (SPARE, in_outage_ms, RequestResult::Succeeded, NotChecked),
+        (HOME, in_outage_ms, unavailable(), Shown),
+        (HOME, returned_ms, RequestResult::Succeeded, Shown),
+        (SPARE, returned_ms, RequestResult::Succeeded, Shown),
+    ] {
+        let (mut run, data) = message();
+        assert_eq!(state(&run.judge(true, &[]), Claim::Return), NotChecked);
+        run.evidence.add(RecordedRequest {
+            id: run.requests,
+            at_ms,
+            uses: vec![key_use(region, "Decrypt", data)],
+            ..request("Decrypt", region, result)
+        });
+        let found = state(&run.judge(true, &[]), Claim::Return);
+        assert_eq!(found, expected, "{region} at {at_ms}");
+    }
+    let (mut run, _) = message();
+    run.accepted = vec!["alias/a".into()];
+    assert_eq!(state(&run.judge(true, &[]), Claim::Return), Shown);
+
+    let (mut run, _) = message();
+    run.returned.as_mut().unwrap().check = Some(CommandRun {
+        from_ms: returned_ms,
+        to_ms: returned_ms + 1,
+        failures: 1,
+        error: Some(String::new()),
+    });
+    let judgement = run.judge(true, &[]);
+    assert_eq!(state(&judgement, Claim::Return), Refuted);
+    assert_eq!(judgement.findings[0].cause, "partial-failover");
+}
+
+#[test]
 fn a_copy_that_the_setup_wrote_is_no_write_of_the_outage() {
     let mut run = Simulation::run(correct());
     let written = |run: &Simulation| {
@@ -854,6 +901,10 @@ fn a_bucket_that_does_not_replicate_back_refutes_the_return_unless_the_service_r
         assert_eq!(state(&judgement, Claim::Return), expected);
         let causes = Vec::from_iter(judgement.findings.iter().map(|it| it.cause));
         assert_eq!(causes == ["one-way-replication"], expected == Refuted);
+        for name in [SPARE.to_owned(), format!("/{SPARE}")] {
+            run.accepted = vec![name];
+            assert_eq!(state(&run.judge(true, &[]), Claim::Return), Shown);
+        }
     }
 }
 

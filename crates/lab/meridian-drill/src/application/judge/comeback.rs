@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     application::{
+        data::OutageWrites,
         evidence::GatewayEvidence,
         log::{ApplicationLog, RegionReturn},
     },
@@ -72,9 +73,13 @@ impl Judgement {
             if self.findings.is_empty() {
                 let found = SOURCES.map(|it| diagnose(evidence, it, period.clone(), false, 0));
                 let found = found.concat().into_iter().next();
-                self.add_finding(
-                    found.unwrap_or(CauseFound::new(FailureCause::Unexplained, failure)),
-                );
+                // A keyring that refuses a message sends no request.
+                let writes = evidence.data.outage_writes(&evidence.losses);
+                let cause = match writes.values().any(OutageWrites::needs_keyring) {
+                    true => FailureCause::ReadsOnlyAtHome,
+                    false => FailureCause::Unexplained,
+                };
+                self.add_finding(found.unwrap_or(CauseFound::new(cause, failure)));
             }
         }
     }
@@ -133,12 +138,8 @@ impl Judgement {
                 }
             }
         }
-        if comeback.has_unchecked() {
-            self.object(
-                Claim::Return,
-                Inconclusive,
-                &OutageWritesUnchecked(comeback.lost),
-            );
+        if let Some(doubt) = comeback.doubt() {
+            self.object(Claim::Return, Inconclusive, &doubt);
         }
         is_refuted
     }
@@ -159,13 +160,20 @@ impl Comeback<'_> {
         })
     }
 
-    fn has_unchecked(&self) -> bool {
+    /// Returns why the drill's own Decrypt requests cannot stand for the application's reads.
+    fn doubt(&self) -> Option<Statement> {
         let read = self.evidence.history.items_read_since(self.since_ms);
         let writes = self.evidence.data.outage_writes(&self.evidence.losses);
-        self.uses_keys_at_home()
-            && writes
-                .values()
-                .any(|it| it.has_unchecked && read.is_disjoint(&it.items))
+        let mut unread = writes.iter().filter(|it| read.is_disjoint(&it.1.items));
+        let doubt = unread.find_map(|(key, writes)| {
+            let is_accepted = self.run.accepts(&self.evidence.data.names_of(key.key));
+            match writes.has_unchecked {
+                true => Some(OutageWritesUnchecked(self.lost.clone())),
+                false => (writes.needs_keyring() && !is_accepted)
+                    .then(|| KeyringUntried(self.lost.clone())),
+            }
+        });
+        doubt.filter(|_| self.uses_keys_at_home())
     }
 
     fn ciphertexts(&self) -> Vec<LeftBehind> {

@@ -54,7 +54,7 @@ impl Judgement {
                 .iter()
                 .filter_map(|it| it.key.as_ref())
                 .chain(evidence.failed_replications.iter().map(|it| &it.bucket));
-            if !resources.any(|it| it == name)
+            if !resources.any(|it| super::is_named(it, name))
                 && !keys
                     .iter()
                     .any(|it| evidence.data.names_of(it.key).contains(key_name(name)))

@@ -169,6 +169,8 @@ pub(crate) enum Statement {
         has_probe: bool,
         faults: usize,
         took_ms: u64,
+        /// The length of the outage, if a cache may have outlasted it.
+        held_ms: Option<u64>,
     },
 
     // `writes`.
@@ -226,6 +228,7 @@ pub(crate) enum Statement {
     NoReturn,
     NotServing,
     OutageWritesUnchecked(Regions),
+    KeyringUntried(Regions),
     OutageWritesUnreadable(Regions, Obstacle),
     NotReplicated(Box<RequestTarget>, Regions),
     /// The destination and the reason.

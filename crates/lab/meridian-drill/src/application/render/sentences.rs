@@ -208,14 +208,19 @@ pub(super) fn sentence(statement: &Statement) -> String {
             has_probe,
             faults,
             took_ms,
+            held_ms,
         } => format!(
-            "Its {} succeeded {} {}",
+            "Its {} succeeded {} {}{}",
             if *has_probe { "probes" } else { "KMS requests" },
             match took_ms {
                 0 => "throughout".to_owned(),
                 ms => format!("again within {} in", time(*ms)),
             },
             counted(faults, "steady fault"),
+            String::from_iter(held_ms.map(|ms| format!(
+                "; if it caches a key or a setting for longer than {}, raise --hold",
+                time(ms)
+            ))),
         ),
 
         NeverWrote => "It never encrypted or signed; if it can, use a --probe that writes".into(),
@@ -336,6 +341,11 @@ pub(super) fn sentence(statement: &Statement) -> String {
         OutageWritesUnchecked(lost) => format!(
             "Some of what it wrote during the outage could not be checked in {}; let your --check \
              read some of that, or --waive return",
+            names(lost)
+        ),
+        KeyringUntried(lost) => format!(
+            "Nothing shows that its keyring for {} accepts the messages from the outage, which \
+             name another Region's key; let your --check read one of them",
             names(lost)
         ),
         OutageWritesUnreadable(lost, obstacle) => format!(
