@@ -176,3 +176,15 @@ def test_a_moved_alias_is_updated_and_a_description_reaches_the_replicas(project
     assert project.start(key("a"), key("xb", replicas=[SECOND], description="edited"))["b"] == first["x"]
     assert created() == date
     assert project.kms(SECOND).describe_key(KeyId="alias/b")["KeyMetadata"]["Description"] == "edited"
+
+
+def test_one_edit_can_switch_a_key_and_its_rotation(project):
+    seed = project.seed.with_suffix(".yaml")
+    for is_enabled, rotates in ((False, False), (True, True), (False, False)):
+        entry = {"Metadata": {"KeyId": ONE, "Enabled": is_enabled}, "BackingKeys": ["37" * 32]}
+        entry |= {"NextKeyRotation": "2040-01-01T00:00:00Z"} if rotates else {}
+        seed.write_text(json.dumps({"Keys": {"Symmetric": {"Aes": [entry]}}}))
+        project.cluster.up("--seed", seed)
+        assert project.kms().describe_key(KeyId=ONE)["KeyMetadata"]["Enabled"] == is_enabled
+        assert project.kms().get_key_rotation_status(KeyId=ONE)["KeyRotationEnabled"] == rotates
+        project.cluster.down()

@@ -42,7 +42,7 @@ pub(super) fn list<'a>(
         if let Some(alias) = key
             .aliases
             .iter()
-            .find(|alias| alias.parse::<AliasName>().is_err())
+            .find(|alias| !alias.parse::<AliasName>().is_ok_and(|it| !it.is_reserved()))
         {
             return Err(SeedRefusal::InvalidAlias(alias.clone()));
         }

@@ -31,7 +31,7 @@ impl Seeder<'_> {
         // Only KMS can judge a new key, so nothing that exists changes until it has accepted all.
         let creations = Vec::from_iter(plan.keys.into_iter().map(|key| self.create(key)));
         let keys = concurrently(creations).await?;
-        for record in &plan.unlisted {
+        for record in &plan.interim {
             record.save(self.dir)?;
         }
         let updates = Vec::from_iter(keys.into_iter().flatten().map(|key| self.update(key)));
@@ -71,8 +71,18 @@ impl Seeder<'_> {
         let key_id = json!({ "KeyId": id });
         let target = |alias: &str| json!({ "AliasName": alias, "TargetKeyId": id });
         let (region, action, input) = match *change {
-            KeyChange::SetRotation if key.rotates => (home, "EnableKeyRotation", key_id),
-            KeyChange::SetRotation => (home, "DisableKeyRotation", key_id),
+            KeyChange::SetRotation => {
+                let kms = self.client(home);
+                let status = kms.call("GetKeyRotationStatus", key_id.clone()).await?;
+                match key.rotates {
+                    // A disabled key refuses even a request that changes nothing.
+                    wanted if status.get("KeyRotationEnabled") == Some(&json!(wanted)) => {
+                        return Ok(());
+                    }
+                    true => (home, "EnableKeyRotation", key_id),
+                    false => (home, "DisableKeyRotation", key_id),
+                }
+            }
             KeyChange::SetEnabled if key.is_disabled => (home, "DisableKey", key_id),
             KeyChange::SetEnabled => (home, "EnableKey", key_id),
             KeyChange::Import => (

@@ -17,8 +17,8 @@ const FIXED_FIELDS: [&str; 5] = ["material", "spec", "usage", "policy", "tags"];
 pub(super) struct SeedPlan<'a> {
     /// No two of them change the same key or alias.
     pub keys: Vec<KeyPlan<'a>>,
-    /// The records of keys that the file does not list, without the aliases that it takes.
-    pub unlisted: Vec<SeedRecord>,
+    /// Saved before an existing key changes, so that an edit that fails halfway can be undone.
+    pub interim: Vec<SeedRecord>,
     pub warnings: Vec<SeedWarning>,
 }
 
@@ -84,16 +84,7 @@ pub(super) fn plan<'a>(
     // Such a key may be of another file, so it loses only the aliases that move to another key.
     let listed = BTreeSet::from_iter(entries.iter().map(|entry| entry.new.file()));
     for old in own.filter(|old| !listed.contains(&old.file())) {
-        let is_taken = |region, alias| planner.listed_aliases.contains(&(region, alias));
-        let kept = old
-            .aliases
-            .iter()
-            .filter(|&alias| !old.regions.iter().any(|region| is_taken(region, alias)));
-        let aliases = kept.cloned().collect();
-        planner.plan.unlisted.push(SeedRecord {
-            aliases,
-            ..old.clone()
-        });
+        planner.add_interim(old, None);
     }
     Ok(planner.plan)
 }
@@ -122,6 +113,15 @@ impl<'a> Planner<'a> {
         let mut record = new.clone();
         if let Some(found) = found {
             if let Some(field) = self.conflict(entry, found) {
+                let target = self.observed.alias(&entry.region, &new.entry);
+                // Without a record, only the alias has led to this key, which is a client's.
+                if old.is_none() && target.is_some_and(|target| target.is_updated) {
+                    self.warn(SeedWarning::MovedAlias(
+                        new.entry.clone(),
+                        entry.region.clone(),
+                    ));
+                    return Ok(());
+                }
                 return Err(SeedRefusal::FixedField(field, new.id.clone()));
             }
             if let Err(error) = &found.has_material {
@@ -133,6 +133,9 @@ impl<'a> Planner<'a> {
             }
             for field in &found.other_settings {
                 self.warn(SeedWarning::OtherSetting(field, new.id.clone()));
+            }
+            if let Some(old) = old {
+                self.add_interim(old, Some(new));
             }
         }
         let mut changes = key_changes(entry, found);
@@ -155,6 +158,29 @@ impl<'a> Planner<'a> {
             is_unchanged,
         });
         Ok(())
+    }
+
+    /// Makes the record forget what this start may change: the aliases that other entries take, and
+    /// the settings that `new` edits.
+    fn add_interim(&mut self, old: &SeedRecord, new: Option<&SeedRecord>) {
+        let is_taken = |alias: &String| {
+            let mut regions = old.regions.iter();
+            new.is_none_or(|new| !new.aliases.contains(alias))
+                && regions.any(|region| self.listed_aliases.contains(&(region, alias)))
+        };
+        let mut interim = old.clone();
+        interim.aliases.retain(|alias| !is_taken(alias));
+        if is_taken(&old.entry) {
+            interim.entry.clear();
+        }
+        for field in ["description", ENABLED, ROTATION] {
+            if new.is_some_and(|new| !is_unchanged(old, new) && is_edited(Some(old), new, field)) {
+                interim.digests.insert(field.to_owned(), String::new());
+            }
+        }
+        self.plan
+            .interim
+            .extend(Some(interim).filter(|it| it != old));
     }
 
     /// Returns a field of the entry that the existing key cannot take.
@@ -234,11 +260,7 @@ impl<'a> Planner<'a> {
                 None => *alias == new.entry && target.is_updated,
             };
             match is_clients {
-                true => self.warn(SeedWarning::MovedAlias(
-                    alias.clone(),
-                    region.clone(),
-                    new.entry.clone(),
-                )),
+                true => self.warn(SeedWarning::MovedAlias(alias.clone(), region.clone())),
                 false => changes.push(KeyChange::MoveAlias(region, alias)),
             }
         }
@@ -286,7 +308,9 @@ fn key_changes<'a>(entry: &'a SeedEntry<'a>, found: Option<&ObservedKey>) -> Vec
     // A key without material has no such switch.
     let has_switch = state != "PendingImport" || imports;
     if has_switch && is_edited(old, new, ENABLED) && key.is_disabled != (state == "Disabled") {
-        changes.push(KeyChange::SetEnabled);
+        // The rotation of a disabled key cannot be set.
+        let position = if key.is_disabled { changes.len() } else { 0 };
+        changes.insert(position, KeyChange::SetEnabled);
     }
     if found.is_some() && entry.has_recorded("description") && is_edited(old, new, "description") {
         changes.extend(

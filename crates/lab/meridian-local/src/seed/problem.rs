@@ -10,7 +10,10 @@ const REMEDY: &str = "to start over, run `meridian local down --wipe`, or if it 
 pub(super) enum SeedRefusal {
     #[error("two keys have {0:?}; remove it from one")]
     Repeated(String),
-    #[error("{0:?} is not an alias; write `alias/`, and then letters, digits, `/`, `_` or `-`")]
+    #[error(
+        "{0:?} is not an alias that you can create; write `alias/`, and then letters, digits, `/`, \
+         `_` or `-`, but not `aws/` first"
+    )]
     InvalidAlias(String),
     #[error(
         "`{0}` has changed for key {1}, which exists and cannot take it; undo the edit, or give the \
@@ -32,8 +35,8 @@ pub(super) enum SeedWarning {
     Incomplete(String, CallFailure),
     #[error("key {0} of the seed file is pending deletion; {REMEDY}")]
     PendingDeletion(String),
-    #[error("a client has moved `{0}` in {1} from key {2}")]
-    MovedAlias(String, Region, String),
+    #[error("a client has moved `{0}` in {1} away from its key in the seed file")]
+    MovedAlias(String, Region),
     #[error("key {1} exists, and keeps its own `{0}` instead of the seed file's")]
     OtherSetting(&'static str, String),
     #[error(

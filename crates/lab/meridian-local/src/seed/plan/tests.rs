@@ -16,6 +16,8 @@ struct Model {
     records: BTreeMap<String, SeedRecord>,
     state: Option<&'static str>,
     warnings: Vec<String>,
+    /// The key whose requests succeed, but whose start ends before its record is saved.
+    interrupted: Option<&'static str>,
 }
 
 impl Model {
@@ -47,7 +49,7 @@ impl Model {
         let plan = plan(&entries, &records, &observed)?;
         self.warnings = plan.warnings.iter().map(ToString::to_string).collect();
         self.records
-            .extend(plan.unlisted.into_iter().map(|old| (old.id.clone(), old)));
+            .extend(plan.interim.into_iter().map(|old| (old.id.clone(), old)));
         Ok(plan
             .keys
             .into_iter()
@@ -111,7 +113,9 @@ impl Model {
             assert!(is_accepted, "KMS would refuse {change:?}");
             done.extend(format!("{change:?}").split('(').next().map(str::to_owned));
         }
-        self.records.insert(id.clone(), plan.record);
+        if self.interrupted != Some(id) {
+            self.records.insert(id.clone(), plan.record);
+        }
         done
     }
 
@@ -183,8 +187,45 @@ fn an_invalid_or_repeated_alias_is_refused() {
         start("aliases=['a']"),
         SeedRefusal::InvalidAlias("a".into())
     );
+    assert!(matches!(
+        start("aliases=['alias/aws/a']"),
+        SeedRefusal::InvalidAlias(_)
+    ));
     let repeated = start("aliases=['alias/a']\nid='k'; aliases=['alias/a']");
     assert_eq!(repeated, SeedRefusal::Repeated("alias/a".into()));
+}
+
+#[test]
+fn an_edit_that_ends_halfway_can_be_undone() {
+    let file = "id='k'; aliases=['alias/a']; description='one'\nid='l'";
+    let mut model = Model::seeded(file);
+    model.interrupted = Some("k");
+    let edited = "id='k'; description='two'\nid='l'; aliases=['alias/a']";
+    model.start(edited).unwrap();
+    model.interrupted = None;
+    assert_eq!(model.start(file).unwrap(), ["SetDescription", "MoveAlias"]);
+    assert_eq!(model.aliases["alias/a"].0, "k");
+}
+
+#[test]
+fn the_order_of_an_entrys_aliases_does_not_revive_an_abandoned_key() {
+    let mut model = Model::seeded("aliases=['alias/a']\naliases=['alias/b']");
+    model.start("aliases=['alias/b', 'alias/a']").unwrap();
+    assert_eq!(
+        model.start("aliases=['alias/a', 'alias/b']").unwrap(),
+        NOTHING
+    );
+}
+
+#[test]
+fn a_clients_key_behind_a_moved_alias_is_not_compared_with_the_entry() {
+    let file = "aliases=['alias/a']; material='one'";
+    let mut model = Model::seeded(file);
+    model.keys.insert("clients".into(), SeedKey::default());
+    model.move_alias("alias/a", "clients");
+    model.records.clear();
+    assert_eq!(model.start(file).unwrap(), NOTHING);
+    assert!(model.warnings[0].starts_with("a client has moved"));
 }
 
 /// Distributes five aliases over two entries with ids and two without, or leaves them out.
