@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 from unittest import mock
 
@@ -19,7 +20,26 @@ CHILD = [sys.executable, "-c", "import boto3; boto3.client('kms').list_keys()"]
 EARLY = boto3.client("kms")
 with mock.patch.dict(os.environ, AWS_REGION="eu-west-1"):
     IMPORTED_REGION = os.environ["AWS_REGION"]
+FALLBACK = boto3.client("kms", os.environ.get("AWS_REGION", "eu-west-1"))
+
+
+def create_direct_client() -> Any:
+    keys = {name.lower(): os.environ[name] for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")}
+    return boto3.client("kms", os.environ["AWS_REGION"], endpoint_url=os.environ["AWS_ENDPOINT_URL_KMS"], **keys)
+
+
+def create_nearest_client() -> Any:
+    return boto3.client("kms", "eu-west-1" if os.environ["AWS_REGION"].startswith("eu-") else "us-east-1")
+
+
+def call_in_child(*regions: str) -> None:
+    script = f"import boto3\nfor region in {regions}: boto3.client('kms', region).list_keys()"
+    subprocess.run([sys.executable, "-c", script], check=True)
+
+
 APPLICATIONS = {
+    "direct": lambda: create_direct_client().list_keys(),
+    "nearest": lambda: create_nearest_client().list_keys(),
     "default": lambda: boto3.client("kms").list_keys(),
     "variable": lambda: boto3.client("kms", os.environ["AWS_REGION"]).list_keys(),
     "child": lambda: subprocess.run(CHILD, check=True),
@@ -66,6 +86,69 @@ def test_a_child_that_fails_over(kms_chaos: Chaos) -> None:
     kms_chaos.fail_calls(region="eu-west-1", error="NotFoundException")
     assert subprocess.call(CHILD, env=os.environ | {"AWS_DEFAULT_REGION": "eu-west-1"})
     APPLICATIONS["child"]()
+
+
+def test_a_child_that_calls_both_regions(kms_chaos: Chaos) -> None:
+    kms_chaos.isolate("eu-west-1")
+    call_in_child("eu-west-1", "us-east-1")
+    kms_chaos.heal()
+
+
+def test_a_child_before_the_fault(kms_chaos: Chaos, kms_client: Any) -> None:
+    call_in_child("eu-west-1")
+    kms_chaos.kill("us-east-1")
+    kms_client("eu-west-1").list_keys()
+
+
+@pytest.mark.parametrize("ending", ["heal", "times"])
+def test_a_child_outside_the_fault_excuses_nothing(kms_chaos: Chaos, kms_client: Any, ending: str) -> None:
+    """allow_unused"""
+    call_in_child("eu-west-1")
+    kms_chaos.fail_calls(region="eu-west-1", delay_ms=1, times=1 if ending == "times" else None)
+    call_in_child("us-east-1")
+    kms_client("eu-west-1").list_keys()
+    if ending == "heal":
+        kms_chaos.heal()
+    call_in_child("eu-west-1")
+
+
+def test_the_tests_request_under_another_fault_excuses_nothing(kms_chaos: Chaos, kms_client: Any) -> None:
+    """allow_unused"""
+    kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
+    APPLICATIONS["lower"]()
+    kms_chaos.heal()
+    kms_chaos.fail_calls(delay_ms=1)
+    kms_client("eu-west-1").list_keys()
+
+
+def test_literals_in_a_tuple(kms_chaos: Chaos) -> None:
+    kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
+    for service, region in (("kms", "eu-west-1"),):
+        boto3.client(service, region).list_keys()
+
+
+def test_a_literal_in_a_thread(kms_chaos: Chaos) -> None:
+    kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
+    with ThreadPoolExecutor() as pool:
+        pool.submit(boto3.client("kms", "eu-west-1").list_keys).result()
+        pool.submit(boto3.client, "kms", "eu-west-1").result().list_keys()
+
+
+@pytest.fixture
+def replica(kms_env: Any) -> Any:
+    return boto3.client("kms", region_name="eu-west-1")
+
+
+def test_a_literal_in_a_fixture(kms_chaos: Chaos, replica: Any) -> None:
+    kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
+    assert type(replica.meta.region_name) is str
+    replica.list_keys()
+
+
+def test_a_literal_that_stood_in_for_a_variable(kms_chaos: Chaos) -> None:
+    """Set AWS_DEFAULT_REGION"""
+    kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
+    FALLBACK.list_keys()
 
 
 @pytest.mark.parametrize("has_own_client", [False, True])

@@ -1,7 +1,12 @@
 """The decision whether a fault has missed the program. The cluster's default Region is US, and the shell's is EU."""
 
+import os
+from typing import Any
+
+import boto3
 import pytest
 from pytest_meridian.default_region import ProgramRequest, RegionSource, missed_faults
+from pytest_meridian.redirect import LiteralRegion
 
 US, EU, AP = "us-east-1", "eu-west-1", "ap-south-1"
 DEFAULT, LITERAL, UNKNOWN = RegionSource.DEFAULT, RegionSource.LITERAL, RegionSource.UNKNOWN
@@ -39,3 +44,28 @@ def test_a_fault_has_missed_if_the_program_may_have_taken_another_default(case):
 @pytest.mark.parametrize("called", [US, EU])
 def test_nothing_is_ambiguous_if_the_shell_and_the_cluster_agree(source, faulted, called):
     assert missed_faults({faulted}, {US}, set(), {ProgramRequest(called, source, False)}) == set()
+
+
+@pytest.mark.parametrize(
+    ("file", "function", "expression", "expected"),
+    [
+        ("checks.py", "test_it", "'eu-west-1'", True),
+        ("checks.py", "test_it", "os.getenv('AWS_REGION') and 'eu-west-1'", True),
+        ("test_app.py", "replica", "'eu-west-1'", True),
+        ("app_test.py", "replica", "min(('eu-west-1', 'us-east-1'))", True),
+        ("conftest.py", "replica", "min((('eu-west-1', 1), ('us-east-1', 2)))[0]", True),
+        ("test_app.py", "test_it", "'eu-west-1'.lower()", False),
+        ("test_app.py", "test_it", "'eu-west-1' and os.getenv('AWS_REGION')", False),
+        ("test_app.py", "program", "os.getenv('AWS_DEFAULT_REGION', 'eu-west-1')", False),
+        ("tests/app.py", "program", "'eu-west-1'", False),
+    ],
+)
+def test_only_the_tests_code_has_literals(
+    monkeypatch: pytest.MonkeyPatch, file: str, function: str, expression: str, expected: bool
+) -> None:
+    monkeypatch.setenv("AWS_REGION", EU)
+    monkeypatch.delenv("AWS_DEFAULT_REGION", raising=False)
+    module: dict[str, Any] = {"os": os, "session": boto3.Session("test", "test")}
+    source = f"def {function}(): return session.client('kms', {expression}, endpoint_url='http://127.0.0.1:0')"
+    exec(compile(source, file, "exec"), module)
+    assert isinstance(module[function]()._request_signer.region_name, LiteralRegion) == expected

@@ -238,6 +238,9 @@ class Chaos:
 
     def _inject(self, fault: str, *arguments: str) -> dict[str, Any]:
         self._add_regions(*arguments)
+        if regions_named(*arguments) and not self.cluster.fault_periods:
+            # A running child may meet the fault before the command returns.
+            self.cluster.begin_fault_period()
         injected = self.cluster.command("local", fault, *arguments)
         self.fault_ids += [injected["id"]] if "id" in injected else []
         return injected

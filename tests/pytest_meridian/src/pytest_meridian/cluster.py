@@ -25,12 +25,14 @@ from botocore.config import Config
 
 from pytest_meridian import binary
 from pytest_meridian.chaos import Chaos, regions_named
+from pytest_meridian.redirect import PluginRegion
 from pytest_meridian.roles import assume_new_role
 from pytest_meridian.sessions import CachingLoader
 from pytest_meridian.waiting import wait_until
 
 REGIONS = ("us-east-1", "eu-west-1", "ap-southeast-2")
 CREDENTIALS = {"aws_access_key_id": "test", "aws_secret_access_key": "test"}
+HEALING_COMMANDS = ("heal", "start", "resume", "disk-free", "skew")
 KEPT_LINES = 200
 END_TIMEOUT_S = 30
 READY_TIMEOUT_S = 90
@@ -81,6 +83,8 @@ class Cluster:
         self.unchecked_faults: list[int] = []
         #: The Regions that the test's faults name.
         self.faulted_regions: set[str] = set()
+        #: From the first of those faults on: the id of a call, and the Regions under a lasting fault after it.
+        self.fault_periods: list[tuple[int, set[str]]] = []
         #: The Regions whose faults the test's program need not meet.
         self.allowed_unused_regions: set[str] = set()
         self._regions_by_fault: dict[int, set[str]] = {}
@@ -163,7 +167,7 @@ class Cluster:
         core = botocore.session.Session(session_vars={"profile": (None, None, None, None)})
         paths = botocore.loaders.create_loader(core.get_config_variable("data_path")).search_paths
         core.register_component("data_loader", CachingLoader(paths, include_default_search_paths=False))
-        return boto3.session.Session(botocore_session=core).client(service, region_name=region, **options)
+        return boto3.session.Session(botocore_session=core).client(service, region_name=PluginRegion(region), **options)
 
     def node_client(self, node: str, **options):
         """A client of one node, `eu-west-1/2` or `eu-west-1/leader`."""
@@ -186,10 +190,16 @@ class Cluster:
         self.chaos = Chaos(self)
         return self.chaos
 
-    def regions_under_fault(self) -> set[str]:
-        """The Regions named by the faults that are still in force."""
+    def regions_under_fault(self, only_lasting: bool = False) -> set[str]:
+        """The Regions named by the faults that are still in force. A lasting fault does not end by itself."""
         faults = self.control("GET", "/v1/faults?all=true")["faults"] if self._regions_by_fault else []
+        faults = [fault for fault in faults if not (only_lasting and (fault.get("times") or fault.get("for_ms")))]
         return {name for fault in faults if fault["active"] for name in self._regions_by_fault.get(fault["id"], ())}
+
+    def begin_fault_period(self) -> None:
+        """Counts in call ids, because the test may have frozen this process's clock."""
+        last_id = max((call["id"] for call in self.calls()), default=0)
+        self.fault_periods.append((last_id, self.regions_under_fault(only_lasting=True)))
 
     def status(self) -> dict:
         """What `meridian local status` says of every Region and node."""
@@ -280,6 +290,7 @@ class Cluster:
         self.control("POST", "/v1/reset")
         self._may_lack_regions = True
         self.faulted_regions.clear()
+        self.fault_periods.clear()
         self.allowed_unused_regions.clear()
         self._regions_by_fault.clear()
 
@@ -309,12 +320,15 @@ class Cluster:
         if done.returncode != 0:
             raise ClusterError(f"`meridian {' '.join(map(str, arguments))}` failed\n{done.stdout}{done.stderr}".rstrip())
         answer = json.loads(done.stdout)
-        if arguments[0] == "local" and "id" in answer and "seed" in answer:
+        is_fault = arguments[0] == "local" and "id" in answer and "seed" in answer
+        if is_fault:
             self._regions_by_fault[answer["id"]] = regions_named(*arguments)
             self.faulted_regions |= regions_named(*arguments)
             # Ids start again after a reset.
             del self.helper_matches[answer["id"]]
             self.unchecked_faults += [answer["id"]] if arguments[1] == "fail-calls" else []
+        if self.faulted_regions and (is_fault or (arguments[0] == "local" and arguments[1] in HEALING_COMMANDS)):
+            self.begin_fault_period()
         return answer
 
     @contextlib.contextmanager

@@ -7,19 +7,18 @@ A program may compute its Region from either in any way, so every request to one
 import collections
 import enum
 import os
-import traceback
 from collections.abc import Callable
 from typing import NamedTuple
 
 from pytest_meridian.cluster import Cluster
 from pytest_meridian.profiles import Profiles
-from pytest_meridian.redirect import REGION_VARIABLES, ImplicitRegion
+from pytest_meridian.redirect import REGION_VARIABLES, ImplicitRegion, LiteralRegion, PluginRegion
 
 
 class RegionSource(enum.Enum):
     #: The client was created without a Region.
     DEFAULT = enum.auto()
-    #: The test function has spelled it out.
+    #: The test's code has spelled it out.
     LITERAL = enum.auto()
     UNKNOWN = enum.auto()
 
@@ -66,8 +65,8 @@ class DefaultRegion:
         # These would choose the default Region without the plugin.
         self._displaced_regions: set[str] = set()
         self._displaced_profiles: set[str] = set()
-        #: The KMS requests of this process, by Region.
-        self.sent: collections.Counter[str] = collections.Counter()
+        #: The KMS requests of this process since the first fault, by Region and by whether it was under a fault.
+        self.sent: collections.Counter[tuple[str, bool]] = collections.Counter()
         self._requests: set[ProgramRequest] = set()
         # The variables' values during those requests, because the test may restore them before it ends.
         self._variable_regions: set[str] = set()
@@ -78,15 +77,18 @@ class DefaultRegion:
         if "AWS_DEFAULT_REGION" not in os.environ:
             self._displaced_profiles.add(os.getenv("AWS_DEFAULT_PROFILE") or os.getenv("AWS_PROFILE") or "default")
 
-    def note_request(self, region: str, is_direct: bool) -> None:
-        self.sent[region] += 1
+    def note_request(self, region: str) -> None:
         for cluster in self._clusters():
-            if cluster.faulted_regions and not is_direct:
-                is_under_fault = region in cluster.faulted_regions and region in cluster.regions_under_fault()
+            if not cluster.fault_periods:
+                continue
+            is_under_fault = region in cluster.faulted_regions and region in cluster.regions_under_fault()
+            self.sent[region, is_under_fault] += 1
+            if not isinstance(region, PluginRegion):
                 self._requests.add(ProgramRequest(region, _source(region), is_under_fault))
                 self._variable_regions |= _variable_regions()
 
     def forget(self) -> None:
+        self.sent.clear()
         self._requests.clear()
         self._variable_regions.clear()
 
@@ -110,11 +112,21 @@ class DefaultRegion:
         ]
 
     def _requests_of_children(self, cluster: Cluster) -> set[ProgramRequest]:
-        # A caller with a dot is a service.
-        calls = [call for call in cluster.calls() if "." not in call["caller"]]
-        met = {call["region"] for call in calls if call["fault"] or (call["status"] or 500) >= 500}
-        regions = collections.Counter(call["region"] for call in calls) - self.sent
-        return {ProgramRequest(region, RegionSource.UNKNOWN, region in met) for region in regions}
+        seen: collections.Counter[tuple[str, bool]] = collections.Counter()
+        for call in cluster.calls():
+            region = call["region"]
+            periods = [regions for start, regions in cluster.fault_periods if start < call["id"]]
+            # A caller with a dot is a service.
+            if periods and "." not in call["caller"]:
+                has_met_fault = bool(call["fault"]) or (call["status"] or 500) >= 500
+                seen[region, region in cluster.faulted_regions and (has_met_fault or region in periods[-1])] += 1
+        # The gateway may have judged a request of this process the other way.
+        disputed = self.sent - seen
+        return {
+            ProgramRequest(region, RegionSource.UNKNOWN, is_under_fault)
+            for (region, is_under_fault), count in (seen - self.sent).items()
+            if count > disputed[region, not is_under_fault]
+        }
 
 
 def _variable_regions() -> set[str]:
@@ -124,7 +136,4 @@ def _variable_regions() -> set[str]:
 def _source(region: str) -> RegionSource:
     if isinstance(region, ImplicitRegion):
         return RegionSource.DEFAULT
-    tests = (frame.f_code for frame, _ in traceback.walk_stack(None) if frame.f_code.co_name.startswith("test"))
-    # By identity, because a string that comes from a variable is equal to the literal, but never the same object.
-    is_literal = any(region is constant for test in tests for constant in test.co_consts)
-    return RegionSource.LITERAL if is_literal else RegionSource.UNKNOWN
+    return RegionSource.LITERAL if isinstance(region, LiteralRegion) else RegionSource.UNKNOWN

@@ -7,10 +7,13 @@ import functools
 import importlib
 import inspect
 import ipaddress
+import os
 import re
 import sys
+import traceback
 import weakref
 from collections.abc import Callable
+from types import CodeType
 from typing import Any, NoReturn, Protocol
 from urllib.parse import urlsplit
 
@@ -32,6 +35,7 @@ MERIDIAN_KEY = re.compile(r"A[KS]IAMRDN\w+")
 # The identities that a cluster has from its start.
 NAMED_KEY = re.compile(r"test|second|meridian-data-check|.+\.amazonaws\.com")
 AWS_REGIONAL_HOST = re.compile(r"(?:.+\.)?([a-z]+(?:-[a-z]+)+-\d+)\.(?:vpce\.)?(?:amazonaws\.com(?:\.cn)?|api\.aws)")
+TEST_FILE = re.compile(r"(?:test.*|.*_test|conftest)\.py")
 
 #: The endpoints of all clusters that the plugin has started. A cached client may still name an earlier one.
 cluster_endpoints: set[str] = set()
@@ -52,13 +56,21 @@ class ImplicitRegion(str):
     """The Region of a client that was created without one."""
 
 
+class LiteralRegion(str):
+    """The Region of a client for which the test's code has spelled it out."""
+
+
+class PluginRegion(str):
+    """The Region of a client that `Cluster.client` has created."""
+
+
 class Observer(Protocol):
     #: The variables that the environment has had without the plugin, with their values.
     shell: set[tuple[str, str]]
 
     def refuse(self, what: str, why: str | None = None) -> NoReturn: ...
 
-    def note_request(self, region: str, is_direct: bool) -> None: ...
+    def note_request(self, region: str) -> None: ...
 
 
 class Redirection:
@@ -131,9 +143,9 @@ class Redirection:
         if named and named[1] != region:
             why = f"it is for {host} but signed for {region}, which AWS refuses. Pass region_name={named[1]!r}"
             self._observer.refuse(what, why)
-        is_direct = getattr(present, "method", None) == "explicit" and host == destination.endpoint
         if what.startswith("kms:"):
-            self._observer.note_request(region, is_direct and isinstance(host, ExplicitUrl))
+            self._observer.note_request(region)
+        is_direct = getattr(present, "method", None) == "explicit" and host == destination.endpoint
         key = present and _key(present)
         if key and MERIDIAN_KEY.fullmatch(key):
             return None
@@ -194,17 +206,42 @@ def _mark_implicit_region(resolve: Callable[..., Any], session: Any, region_name
     return ImplicitRegion(region) if region and not is_named else region
 
 
+def _is_literal(region: object) -> bool:
+    # In all threads, because a test may wait for a pool that creates its client.
+    frames = (frame for top in sys._current_frames().values() for frame, _ in traceback.walk_stack(top))
+    # By identity, because a string that comes from a variable is equal to the literal, but never the same object.
+    return any(region is constant for frame in frames for constant in _test_constants(frame.f_code))
+
+
+def _test_constants(code: CodeType) -> list[object]:
+    """A program has none, because it may choose among its literals by the default Region, or fall back to one."""
+    is_test = code.co_name.startswith("test")
+    if not (is_test or TEST_FILE.fullmatch(os.path.basename(code.co_filename))):
+        return []
+    constants = _flatten(code.co_consts)
+    return constants if is_test or set(REGION_VARIABLES).isdisjoint(constants) else []
+
+
+def _flatten(constant: object) -> list[object]:
+    if not isinstance(constant, tuple | frozenset):
+        return [constant]
+    return [leaf for item in constant for leaf in _flatten(item)]
+
+
 def _mark_client(compute: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     call = inspect.signature(compute).bind(*args, **kwargs)
     region = call.arguments["region_name"]
+    if type(region) is str and _is_literal(region):
+        region = LiteralRegion(region)
+    is_marked = isinstance(region, ImplicitRegion | LiteralRegion | PluginRegion)
     # The client shows a plain string, which any program can serialize.
-    if isinstance(region, ImplicitRegion):
+    if is_marked:
         call.arguments["region_name"] = str(region)
     result = compute(*call.args, **call.kwargs)
     endpoint = result["endpoint_config"]
     if call.arguments.get("endpoint_url"):
         endpoint["endpoint_url"] = ExplicitUrl(endpoint["endpoint_url"])
-    if isinstance(region, ImplicitRegion) and endpoint["signing_region"] == region:
+    if is_marked and endpoint["signing_region"] == region:
         endpoint["signing_region"] = region
     return result
 

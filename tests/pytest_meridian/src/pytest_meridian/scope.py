@@ -120,7 +120,9 @@ class Scope:
             self._default_region.note_displaced()
         for cluster in self.clusters:
             # Those of a wider fixture count among the test's.
-            cluster.faulted_regions |= cluster.regions_under_fault()
+            if regions := cluster.regions_under_fault():
+                cluster.faulted_regions |= regions
+                cluster.begin_fault_period()
         self._profiles.add_files(except_those_of=self.environment)
         for name in REGION_VARIABLES:
             # A project's fixture has chosen its application's Region since the last call.
@@ -229,6 +231,7 @@ class Scope:
         for cluster in self.clusters:
             cluster.unchecked_faults.clear()
             cluster.faulted_regions.clear()
+            cluster.fault_periods.clear()
             cluster.allowed_unused_regions.clear()
 
     def report(self) -> str:
