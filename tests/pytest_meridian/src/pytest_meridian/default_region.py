@@ -45,8 +45,9 @@ def missed_faults(
 
     def is_failover(target: str, request: ProgramRequest) -> bool:
         sources = {other.source for other in requests if other.region == target and other.is_under_fault}
-        # Two clients without a Region disagree only because the plugin has replaced the default.
-        return bool(sources - {RegionSource.DEFAULT} if request.source is RegionSource.DEFAULT else sources)
+        # Two clients without a Region disagree only because the plugin has replaced the default, and a test may use a
+        # literal only to see that the Region is down.
+        return RegionSource.UNKNOWN in sources if request.source is RegionSource.DEFAULT else bool(sources)
 
     return {
         (target, request.region)
