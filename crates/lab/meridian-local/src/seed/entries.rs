@@ -24,6 +24,8 @@ impl SeedEntry<'_> {
 enum KeyEvidence {
     RecordedFirstAlias,
     RecordedAlias,
+    /// The key has not got its first alias yet, or has lost it to another entry.
+    FormerFirstAlias,
     LegacyAliasAndSettings,
     LegacyAlias,
     /// A client has moved all aliases away.
@@ -108,8 +110,10 @@ pub(super) fn match_keys<'a>(
                 .copied()
                 .filter(is_here);
             for old in recorded.filter(|old| old.account == new.account) {
-                if old.entry == new.entry {
+                if old.entry == new.entry && old.aliases.contains(&old.entry) {
                     add(KeyEvidence::RecordedFirstAlias, &old.id);
+                } else if old.entry == new.entry {
+                    add(KeyEvidence::FormerFirstAlias, &old.id);
                 } else if !taken.contains(&old.entry) {
                     add(KeyEvidence::RecordedAlias, &old.id);
                 }

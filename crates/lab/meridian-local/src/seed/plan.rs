@@ -170,9 +170,6 @@ impl<'a> Planner<'a> {
         };
         let mut interim = old.clone();
         interim.aliases.retain(|alias| !is_taken(alias));
-        if is_taken(&old.entry) {
-            interim.entry.clear();
-        }
         for field in ["description", ENABLED, ROTATION] {
             if new.is_some_and(|new| !is_unchanged(old, new) && is_edited(Some(old), new, field)) {
                 interim.digests.insert(field.to_owned(), String::new());

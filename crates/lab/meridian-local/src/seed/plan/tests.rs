@@ -208,6 +208,15 @@ fn an_edit_that_ends_halfway_can_be_undone() {
 }
 
 #[test]
+fn an_entry_without_an_id_gets_its_key_back_when_its_removal_is_undone() {
+    let file = "aliases=['alias/a']\nid='l'";
+    let mut model = Model::seeded(file);
+    model.start("id='l'; aliases=['alias/a']").unwrap();
+    assert_eq!(model.start(file).unwrap(), ["MoveAlias"]);
+    assert_eq!(model.aliases["alias/a"].0, "drawn0");
+}
+
+#[test]
 fn the_order_of_an_entrys_aliases_does_not_revive_an_abandoned_key() {
     let mut model = Model::seeded("aliases=['alias/a']\naliases=['alias/b']");
     model.start("aliases=['alias/b', 'alias/a']").unwrap();
