@@ -62,6 +62,7 @@ impl Judgement {
         let check = back.check.iter();
         let check = check.map(|it| (it.from_ms..it.to_ms, it.error.clone().map(CheckFailed)));
         for (period, failure) in restart.chain(check) {
+            let is_check = matches!(failure, Some(CheckFailed(_)));
             let Some(failure) = failure.map(after) else {
                 continue;
             };
@@ -75,7 +76,7 @@ impl Judgement {
                 let found = found.concat().into_iter().next();
                 // A keyring that refuses a message sends no request.
                 let writes = evidence.data.outage_writes(&evidence.losses);
-                let cause = match writes.values().any(OutageWrites::needs_keyring) {
+                let cause = match is_check && writes.values().any(OutageWrites::needs_keyring) {
                     true => FailureCause::ReadsOnlyAtHome,
                     false => FailureCause::Unexplained,
                 };
