@@ -135,3 +135,35 @@ def test_each_control_of_the_map_makes_the_change_that_it_announces_as_its_comma
             command = shlex.split(browser.run("window.command"))[1:]
             again = subject.change_by(lambda words=command: meridian(*words), word)
             assert again == changed or word == "days" and again, command
+
+
+def test_a_control_is_disabled_exactly_while_the_regions_would_refuse_it(own, tmp_path):
+    with contextlib.closing(Browser(tmp_path / "chromium")) as browser:
+        browser.open(own.status()["console"])
+
+        def expect(region, label, reason):
+            """Waits until the label's button has this reason, or none."""
+            found = f"""fetch('/break?a={region}').then((it) => it.text()).then((text) => {{
+                const buttons = new DOMParser().parseFromString(text, 'text/html').querySelectorAll('main button');
+                const button = [...buttons].find((it) => it.textContent == '{label}');
+                return button.disabled ? button.nextSibling.textContent : '';
+            }})"""
+            browser.wait(f"{found}.then((it) => it == {json.dumps(reason)})", f"{label} in {region}: {reason}")
+
+        # A key without a replica is lost with its Region, which the user may confirm.
+        gateway(own, THIRD).create_key(MultiRegion=True)
+        multi_region_key(own, SECOND, THIRD)
+        for region in (FIRST, SECOND):
+            expect(region, "Remove permanently", "It is the primary of keys, or the identity home. Move those first.")
+        expect(THIRD, "Remove permanently", "")
+
+        own.kill(SECOND)
+        expect(THIRD, "Remove permanently", "No majority of Regions can agree on it.")
+        own.start(SECOND)
+
+        own.local("partition", FIRST, SECOND)
+        expect(SECOND, "Promote another Region", "This Region is not lost.")
+        own.local("partition", SECOND, THIRD)
+        expect(SECOND, "Promote another Region", "")
+        own.local("partition", FIRST, THIRD)
+        expect(SECOND, "Promote another Region", "No majority of Regions can agree on it.")

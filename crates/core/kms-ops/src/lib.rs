@@ -46,6 +46,7 @@ pub use cryptography::{
     algorithm::Algorithms,
     identity_key::{create_identity_key, identity_admission, identity_replication},
 };
+pub use decision::propose::is_shared_change;
 pub use decision::{
     AuditFacts, Call, Circumstances, Decision, Elsewhere, Pending, RecipientFacts, RespondError,
     Transport, Wait, prepare::prepare, weight::Weight,

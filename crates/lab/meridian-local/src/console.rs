@@ -1,13 +1,15 @@
 //! The console of a local cluster: where it is, and what it shows and does there.
 
 use kms_admin::{
+    OperatorError,
     confirm::ASSUME_YES,
     node_file::Role,
-    operator::{NodeView, PeerView},
+    operator::{NodeView, Operator, PeerView},
 };
 use kms_client::AwsEnvironment;
 use kms_os::system::{OsEntropy, now};
-use kms_types::Entropy;
+use kms_procedures::{outlook::Outlook, regions};
+use kms_types::{Entropy, Region};
 use meridian_console as shown;
 use meridian_console::{Caller, Console, Deployment, Heartbeat, Refused, Reply, Token};
 use meridian_runner::own_program;
@@ -26,6 +28,7 @@ use crate::{
     layout::{Cluster, DataDir, loopback},
     links::{LinkFault, Way},
     node_fault::NodeFault,
+    operator::LocalOperator,
     ports,
     report::ProcessState,
     status::{self, ClusterStatus, NodeStatus, RegionStatus},
@@ -153,6 +156,24 @@ impl Deployment for Local {
         })
     }
 
+    fn removal_obstacle<'a>(
+        &'a self,
+        proposer: &'a shown::RegionView,
+        region: &'a Region,
+    ) -> Reply<'a, Option<String>> {
+        let ask = async move {
+            let cluster = Cluster::open(&self.dir)?;
+            let mut nodes = (cluster.region(&proposer.name).into_iter()).flat_map(|it| &it.nodes);
+            let leader = nodes.find(|it| Some(it.id) == proposer.leader);
+            let leader = leader.ok_or_else(|| OperatorError::NoLeader(proposer.name.clone()))?;
+            let operator = Operator::of_cluster(&self.dir)?;
+            let leader = operator.connect(&leader.cluster().to_string()).await?;
+            let obstacle = regions::removal_obstacle(leader, region).await?;
+            Ok(obstacle.map(|it| it.to_string()))
+        };
+        Box::pin(async { ask.await.map_err(refused) })
+    }
+
     fn flags(&self) -> Vec<String> {
         vec![format!("--data-dir={}", self.dir.root().display())]
     }
@@ -200,10 +221,13 @@ fn view(status: &ClusterStatus, other_faults: Vec<(u64, String)>) -> shown::View
     let leaders = nodes
         .filter_map(|node| node.raft.as_ref())
         .filter(|view| view.is_leader());
+    let outlook = Outlook::new(leaders.clone());
     // A Region that has just come back may not know yet that another took over.
     let newest = leaders.max_by_key(|view: &&NodeView| view.identity.sequence);
     shown::View {
-        regions: status.regions.iter().filter_map(region).collect(),
+        regions: (status.regions.iter())
+            .filter_map(|it| region(it, &outlook))
+            .collect(),
         links: status
             .links
             .iter()
@@ -219,6 +243,11 @@ fn view(status: &ClusterStatus, other_faults: Vec<(u64, String)>) -> shown::View
             })
             .collect(),
         other_faults,
+        clock_obstacle: (status
+            .regions
+            .iter()
+            .any(|it| !it.nodes.iter().any(|it| node(it).serves)))
+        .then(|| "Every Region must serve.".to_owned()),
         purpose: shown::Purpose::Rehearsal,
         identity_home: newest
             .and_then(|view| view.identity.home.as_ref())
@@ -226,7 +255,7 @@ fn view(status: &ClusterStatus, other_faults: Vec<(u64, String)>) -> shown::View
     }
 }
 
-fn region(region: &RegionStatus) -> Option<shown::RegionView> {
+fn region(region: &RegionStatus, outlook: &Outlook) -> Option<shown::RegionView> {
     Some(shown::RegionView {
         name: region.name.parse().ok()?,
         is_witness: region.role == Role::Witness,
@@ -238,6 +267,12 @@ fn region(region: &RegionStatus) -> Option<shown::RegionView> {
         availability: region.availability,
         alarms: region.alarms.clone(),
         peers: region.peers.iter().filter_map(peer).collect(),
+        removal_proposer: (outlook.for_removal(&region.name).map(str::to_owned))
+            .map_err(|it| it.to_string()),
+        shared_obstacle: outlook
+            .for_shared_change(&region.name)
+            .map(|it| it.to_string()),
+        promotion_obstacle: outlook.for_promotion(&region.name).map(|it| it.to_string()),
     })
 }
 

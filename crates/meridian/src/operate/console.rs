@@ -10,6 +10,7 @@ use kms_os::{
     signal::stop_requested,
     system::{OsEntropy, now},
 };
+use kms_procedures::outlook::Outlook;
 use kms_types::{Entropy, Region};
 use meridian_console::{
     Caller, Console, Deployment, Heartbeat, Node, Process, Purpose, Refused, RegionView, Reply,
@@ -160,6 +161,7 @@ fn view(access: &Access, seen: &Observations) -> View {
 fn region_view(name: &Region, role: Role, count: usize, seen: &Observations) -> RegionView {
     let health = seen.judge(name.as_str());
     let newest = seen.best_view(name.as_str());
+    let outlook = Outlook::new(&seen.views);
     let members = newest.map(|view| view.members.iter().map(|member| member.node).collect());
     let numbers: Vec<u64> = members.unwrap_or_else(|| (1..).take(count).collect());
     let node = |number: &u64| {
@@ -187,5 +189,13 @@ fn region_view(name: &Region, role: Role, count: usize, seen: &Observations) -> 
         peers: newest.map_or_else(Vec::new, |view| {
             view.peers.iter().filter_map(peer).collect()
         }),
+        removal_proposer: (outlook.for_removal(name.as_str()).map(str::to_owned))
+            .map_err(|it| it.to_string()),
+        shared_obstacle: outlook
+            .for_shared_change(name.as_str())
+            .map(|it| it.to_string()),
+        promotion_obstacle: outlook
+            .for_promotion(name.as_str())
+            .map(|it| it.to_string()),
     }
 }

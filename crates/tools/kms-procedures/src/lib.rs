@@ -14,6 +14,7 @@ pub mod files;
 pub mod home_secrets;
 pub mod kit;
 pub mod membership;
+pub mod outlook;
 pub mod pins;
 pub mod promotion;
 pub mod recovery_key;

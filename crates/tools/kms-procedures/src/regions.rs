@@ -25,6 +25,7 @@ use self::{
 };
 use crate::{
     ChangeReport, Notify, ProcedureError, Remainder,
+    outlook::Obstacle,
     registers::{self, identity_key},
     thefts::Exposures,
 };
@@ -35,6 +36,17 @@ pub struct RegionChange<'a> {
     pub access: &'a Access,
     /// The Region that proposes it; by default the first other one that has a leader.
     pub proposer: Option<&'a Region>,
+}
+
+/// Returns why the keys that this leader knows keep the Region from being removed.
+pub async fn removal_obstacle(
+    mut leader: AdminClient,
+    region: &Region,
+) -> Result<Option<Obstacle>, ProcedureError> {
+    let directory = DeploymentView::of(&mut leader).await?.directory;
+    let voters = Vec::from_iter(directory.voters.keys().map(Region::as_str));
+    let led = registers::filter(&leader, |it| it.primary == region.as_str()).await?;
+    Ok(goal::judge_keys(region, &voters, &led).map(|_| Obstacle::StillPrimary))
 }
 
 /// What the operator accepts for the renewal of a lost Region.

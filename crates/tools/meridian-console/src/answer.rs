@@ -182,7 +182,11 @@ impl Answers {
                 self.follow_map(&now);
                 Some(map::page(&now, run.as_ref()))
             }
-            ["break"] => Some(breaking::page(&now, query.get("a"), query.get("b"))),
+            ["break"] => {
+                let deployment = &*self.watch.deployment;
+                let page = breaking::page(deployment, &now, query.get("a"), query.get("b"));
+                Some(Box::pin(page).await)
+            }
             ["keys"] => Some(self.key_list(&now, query)),
             ["keys", id] => Box::pin(self.key(&now, id, query)).await,
             ["policy"] => Box::pin(self.policy(&now, query, form)).await,

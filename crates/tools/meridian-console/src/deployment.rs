@@ -19,6 +19,15 @@ pub trait Deployment: Send + Sync {
         Box::pin(async { Err(Refused("drills need a local cluster".into())) })
     }
 
+    /// Returns why the keys that `proposer` knows keep this Region from being removed.
+    fn removal_obstacle<'a>(
+        &'a self,
+        _proposer: &'a RegionView,
+        _region: &'a Region,
+    ) -> Reply<'a, Option<String>> {
+        Box::pin(async { Err(Refused("a removal needs a local cluster".into())) })
+    }
+
     /// Returns the flags with which a command in a terminal selects this deployment.
     fn flags(&self) -> Vec<String>;
 
@@ -45,6 +54,8 @@ pub struct View {
     pub other_faults: Vec<(u64, String)>,
     /// The Region where users and roles are changed.
     pub identity_home: Option<Region>,
+    /// Why its time cannot be moved now.
+    pub clock_obstacle: Option<String>,
     /// Whether it exists to be broken.
     pub purpose: Purpose,
 }
@@ -78,6 +89,12 @@ pub struct RegionView {
     pub leader: Option<u64>,
     /// The other Regions, as its leader hears them.
     pub peers: Vec<Peer>,
+    /// Why it cannot agree with the others on a change now.
+    pub shared_obstacle: Option<String>,
+    /// Why no other Region can be promoted in its place now.
+    pub promotion_obstacle: Option<String>,
+    /// The Region that would propose its removal, or why none can.
+    pub removal_proposer: Result<String, String>,
 }
 
 /// One node.
@@ -149,9 +166,9 @@ impl View {
         self.regions.iter().filter(|region| !region.is_witness)
     }
 
-    /// Whether enough Regions serve to agree on a shared change.
-    pub(crate) fn has_majority(&self) -> bool {
-        2 * self.regions.iter().filter(|region| region.serves()).count() > self.regions.len()
+    /// Returns why this Region cannot agree with the others on a change now.
+    pub(crate) fn shared_obstacle(&self, region: &Region) -> Option<&String> {
+        self.region(region.as_str())?.shared_obstacle.as_ref()
     }
 
     /// The Region of this name.

@@ -90,8 +90,10 @@ async fn check(
     {
         return Err(format!("{region} is unavailable"));
     }
-    if regions.len() > 1 && !now.view.has_majority() {
-        return Err("replication needs a majority of Regions".into());
+    if regions.len() > 1
+        && let Some(obstacle) = regions.iter().find_map(|it| now.view.shared_obstacle(it))
+    {
+        return Err(obstacle.trim_end_matches('.').to_owned());
     }
     let Some(alias) = alias else { return Ok(()) };
     if alias

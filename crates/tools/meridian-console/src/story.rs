@@ -277,22 +277,28 @@ fn blocked_changes(now: &Now, lost: &RegionView, left: &[&RegionView]) -> Option
 
 fn next(now: &Now, lost: &RegionView, left: &[&RegionView]) -> Option<Step> {
     let name = &lost.name;
-    let led = now.keys.promotable_from(name);
-    let is_home = now.view.identity_home.as_ref() == Some(name);
-    // Among many Regions, the first may hold none of the keys.
-    let survivors: Vec<&Region> = left.iter().map(|region| &region.name).collect();
-    let replicas = now.keys.coverage(name, &survivors).enabled;
-    let successor = left
-        .iter()
-        .min_by_key(|region| Reverse(replicas.get(&region.name)))
-        .filter(|_| now.view.has_majority() && (led > 0 || is_home));
-    match successor {
+    let is_needed =
+        now.keys.promotable_from(name) > 0 || now.view.identity_home.as_ref() == Some(name);
+    match successor(now, lost, left).filter(|_| is_needed) {
         Some(successor) => Some(Step {
-            label: format!("Make {} primary instead of {name}", successor.name),
-            order: format!("region promote {name} --in {}", successor.name),
+            label: format!("Make {successor} primary instead of {name}"),
+            order: format!("region promote {name} --in {successor}"),
         }),
         None => back(lost),
     }
+}
+
+/// Chooses among the Regions that can be promoted. The first of many may hold none of the keys.
+pub(crate) fn successor<'a>(
+    now: &Now,
+    lost: &RegionView,
+    left: &[&'a RegionView],
+) -> Option<&'a Region> {
+    let able = left.iter().filter(|it| it.shared_obstacle.is_none());
+    let able = Vec::from_iter(able.map(|it| &it.name));
+    let replicas = now.keys.coverage(&lost.name, &able).enabled;
+    let best = able.iter().min_by_key(|it| Reverse(replicas.get(**it)));
+    best.copied().filter(|_| lost.promotion_obstacle.is_none())
 }
 
 /// What brings a Region back that was hurt on purpose.
@@ -447,6 +453,9 @@ mod tests {
             availability: Default::default(),
             alarms: Vec::new(),
             peers: Vec::new(),
+            shared_obstacle: None,
+            promotion_obstacle: None,
+            removal_proposer: Err(String::new()),
         }
     }
 
@@ -528,10 +537,9 @@ mod tests {
 
     #[test]
     fn no_promotion_is_proposed_without_a_majority() {
-        let story = tell(&now(vec![
-            region("us-east-1", &DEAD),
-            region("eu-west-1", &ALIVE),
-        ]));
+        let mut alone = region("eu-west-1", &ALIVE);
+        alone.shared_obstacle = Some(String::new());
+        let story = tell(&now(vec![region("us-east-1", &DEAD), alone]));
         assert_eq!(story.say, "us-east-1 is down. eu-west-1 is available.");
         assert_eq!(story.next.unwrap().order, "local start us-east-1");
     }

@@ -4,7 +4,7 @@ use kms_state::{
     Command, ControlRecord, Expectation, ImportMaterial, Key, NewMaterial, Origin, Outcome,
     Proposal, Refusal, State,
 };
-use kms_types::{AccountId, KeyArn, KeyId, ProposalId, RecordVersion};
+use kms_types::{AccountId, KeyArn, KeyId, Operation, ProposalId, RecordVersion};
 
 use crate::{
     Decision, Env, Error, Pending, Quota, RespondError, Response, Wait,
@@ -73,6 +73,18 @@ pub(crate) struct RecordChange {
     /// True for a later record that contains the change, when another Region became primary
     /// meanwhile.
     pub(crate) contained_in: Box<dyn Fn(&ControlRecord) -> bool + Send>,
+}
+
+/// Whether the operation always changes what the Regions of a multi-Region key share.
+pub fn is_shared_change(operation: Operation) -> bool {
+    matches!(
+        operation,
+        Operation::DisableKeyRotation
+            | Operation::EnableKeyRotation
+            | Operation::ReplicateKey
+            | Operation::RotateKeyOnDemand
+            | Operation::UpdatePrimaryRegion
+    )
 }
 
 /// Proposes a shared change, which takes effect when a majority of Regions accepted it (rule 2).

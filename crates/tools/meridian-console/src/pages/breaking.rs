@@ -2,18 +2,31 @@
 //! knows.
 
 use maud::{Markup, html};
+use std::time::Duration;
+use tokio::time::timeout;
 
 use crate::{
-    deployment::{Process, View},
+    deployment::{Deployment, Process, View},
     pages::layout::{Life, Page, Tab, button},
+    story::successor,
     watch::Now,
 };
 
+const QUERY_LIMIT: Duration = Duration::from_secs(3);
+
 /// The page about one target, the link between two, or all.
-pub(crate) fn page(now: &Now, a: Option<&str>, b: Option<&str>) -> Page {
+pub(crate) async fn page(
+    deployment: &dyn Deployment,
+    now: &Now,
+    a: Option<&str>,
+    b: Option<&str>,
+) -> Page {
     let (title, main) = match (a, b) {
         (Some(a), Some(b)) => (format!("{a} and {b}"), link(a, b)),
-        (Some(a), None) => (a.to_owned(), target(now, a)),
+        (Some(a), None) => {
+            let cannot_remove = removal_obstacle(deployment, &now.view, a).await;
+            (a.to_owned(), target(now, a, cannot_remove.as_deref()))
+        }
         (None, _) => ("Inject a fault".to_owned(), whole(&now.view)),
     };
     Page {
@@ -25,6 +38,17 @@ pub(crate) fn page(now: &Now, a: Option<&str>, b: Option<&str>) -> Page {
         tab: Tab::Map,
         life: Life::Still,
     }
+}
+
+async fn removal_obstacle(deployment: &dyn Deployment, view: &View, name: &str) -> Option<String> {
+    let region = view.region(name)?;
+    let proposer = match &region.removal_proposer {
+        Ok(proposer) => view.region(proposer)?,
+        Err(obstacle) => return Some(obstacle.clone()),
+    };
+    let asked = deployment.removal_obstacle(proposer, &region.name);
+    // This page resumes frozen nodes, so it cannot wait for one. The removal checks again.
+    timeout(QUERY_LIMIT, asked).await.ok()?.ok()?
 }
 
 /// One button, and what it does.
@@ -89,7 +113,7 @@ fn fail_calls(view: &View, label: &str, flag: &str, outcome: Markup) -> Markup {
     act_with(label, &format!("local fail-calls{flag}"), fields, None)
 }
 
-fn target(now: &Now, a: &str) -> Markup {
+fn target(now: &Now, a: &str, cannot_remove: Option<&str>) -> Markup {
     let view = &now.view;
     let (name, number) = a
         .split_once('/')
@@ -110,11 +134,11 @@ fn target(now: &Now, a: &str) -> Markup {
         .collect();
     let on = |verb: &str| format!("local {verb} {a}");
     let stopped = (!is(&Process::Running)).then_some("No process runs.");
-    let is_primary = region.is_some_and(|region| now.keys.led_by(&region.name) > 0);
-    let is_cut_off = view.links.iter().any(|link| link.is_cut);
-    let cannot_promote = match region.is_some_and(|region| region.serves()) {
-        true if !is_cut_off => Some("This Region is not lost."),
-        _ => (!view.has_majority()).then_some("No majority of Regions serves."),
+    let cannot_promote = region.and_then(|it| it.promotion_obstacle.as_deref());
+    let regions = Vec::from_iter(view.data_regions());
+    let promote = match region.and_then(|lost| successor(now, lost, &regions)) {
+        Some(successor) => format!("region promote {name} --in {successor}"),
+        None => format!("region promote {name}"),
     };
     html! {
         h2 { @if number.is_some() { "Process" } @else { "Processes" } }
@@ -152,12 +176,12 @@ fn target(now: &Now, a: &str) -> Markup {
             h2 { "Region" }
             ul.acts {
                 @let says = html! { "Another Region becomes primary of its keys. It comes back as a replica." };
-                (act_with("Promote another Region", &format!("region promote {name}"), says, cannot_promote))
+                (act_with("Promote another Region", &promote, says, cannot_promote))
                 @let confirm = html! {
                     (field("--confirm", "", "the name of the Region"))
                     "Its data is deleted. If keys are lost with it, type its name first."
                 };
-                (act_with("Remove permanently", &on("remove-region"), confirm, is_primary.then_some("It is the primary of keys.")))
+                (act_with("Remove permanently", &on("remove-region"), confirm, cannot_remove))
             }
         }
     }
@@ -215,8 +239,6 @@ fn whole(view: &View) -> Markup {
         (field("word", "sa-east-1", "its name")) "of " (field("--nodes", "1", "how many nodes"))
         "nodes. The new Region starts without keys."
     };
-    let is_down = view.regions.iter().any(|region| !region.serves());
-    let is_down = is_down.then_some("Every Region must serve.");
     html! {
         p { "These faults affect the whole cluster. For one Region, node or link, select it on the map." }
         h2 { "Client requests" }
@@ -230,7 +252,7 @@ fn whole(view: &View) -> Markup {
         h2 { "Cluster" }
         ul.acts {
             (act("Add inter-Region latency", "local latency --preset aws", "Uses round-trip times like those of AWS."))
-            (act_with("Move time forward", "local clock advance", time, is_down))
+            (act_with("Move time forward", "local clock advance", time, view.clock_obstacle.as_deref()))
             (act_with("Add a Region", "local add-region", region, None))
             (act("Heal all faults", "local heal --all", "Also starts and resumes every node."))
         }
@@ -246,11 +268,11 @@ mod tests {
     #[test]
     fn what_is_offered_is_taken() {
         let pages = [
-            page(&Now::default(), Some("us-east-1"), None),
-            page(&Now::default(), Some("us-east-1"), Some("eu-west-1")),
-            page(&Now::default(), None, None),
+            target(&Now::default(), "us-east-1", None),
+            link("us-east-1", "eu-west-1"),
+            whole(&View::default()),
         ];
-        let html = String::from_iter(pages.map(|page| page.main.into_string()));
+        let html = String::from_iter(pages.map(Markup::into_string));
         let after = |mark| {
             html.split(mark)
                 .skip(1)

@@ -1,7 +1,7 @@
 //! One key: what it does and where, who used it, its materials, who may use it, and what can be
 //! done.
 
-use kms_ops::state_allows;
+use kms_ops::{is_shared_change, state_allows};
 use kms_types::{Operation, Region, Timestamp};
 use maud::{Markup, html};
 
@@ -100,25 +100,14 @@ fn in_order<'a>(now: &'a Now, key: &'a Key) -> impl Iterator<Item = &'a Region> 
 impl Shown<'_> {
     /// Returns why a Region cannot carry out the operation on this key now.
     fn obstacle(&self, operation: Operation, region: &Region) -> Option<String> {
-        use Operation::{
-            DisableKeyRotation, EnableKeyRotation, ReplicateKey, RotateKeyOnDemand,
-            UpdatePrimaryRegion,
-        };
         if self.now.lost.contains_key(region) {
             return Some(format!("{region} is unavailable."));
         }
-        let shared = [
-            DisableKeyRotation,
-            EnableKeyRotation,
-            ReplicateKey,
-            RotateKeyOnDemand,
-            UpdatePrimaryRegion,
-        ];
-        if shared.contains(&operation)
+        if is_shared_change(operation)
             && self.key.is_multi_region()
-            && !self.now.view.has_majority()
+            && let Some(obstacle) = self.now.view.shared_obstacle(region)
         {
-            return Some("No majority of Regions serves.".into());
+            return Some(obstacle.clone());
         }
         let current = &self.key.places.get(region)?.key_state;
         let is_allowed = state_allows(operation, current.parse().ok()?);
