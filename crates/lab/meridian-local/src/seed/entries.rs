@@ -44,7 +44,7 @@ pub(super) fn list<'a>(
         if let Some(alias) = key
             .aliases
             .iter()
-            .find(|alias| !alias.parse::<AliasName>().is_ok_and(|it| !it.is_reserved()))
+            .find(|alias| alias.parse::<AliasName>().is_err())
         {
             return Err(SeedRefusal::InvalidAlias(alias.clone()));
         }

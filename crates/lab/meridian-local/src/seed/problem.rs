@@ -10,10 +10,7 @@ const REMEDY: &str = "to start over, run `meridian local down --wipe`, or if it 
 pub(super) enum SeedRefusal {
     #[error("two keys have {0:?}; remove it from one")]
     Repeated(String),
-    #[error(
-        "{0:?} is not an alias that you can create; write `alias/`, and then letters, digits, `/`, \
-         `_` or `-`, but not `aws/` first"
-    )]
+    #[error("{0:?} is not an alias; write `alias/`, and then letters, digits, `/`, `_` or `-`")]
     InvalidAlias(String),
     #[error(
         "`{0}` has changed for key {1}, which exists and cannot take it; undo the edit, or give the \

@@ -187,10 +187,6 @@ fn an_invalid_or_repeated_alias_is_refused() {
         start("aliases=['a']"),
         SeedRefusal::InvalidAlias("a".into())
     );
-    assert!(matches!(
-        start("aliases=['alias/aws/a']"),
-        SeedRefusal::InvalidAlias(_)
-    ));
     let repeated = start("aliases=['alias/a']\nid='k'; aliases=['alias/a']");
     assert_eq!(repeated, SeedRefusal::Repeated("alias/a".into()));
 }
