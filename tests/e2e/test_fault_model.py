@@ -78,9 +78,8 @@ def control_api(cluster):
 
 
 def pytest_plugin(cluster):
-    chaos = Chaos(
-        types.SimpleNamespace(command=lambda _, *words: local(cluster, *words), adds_regions=False, unchecked_faults=[])
-    )
+    state = {"adds_regions": False, "unchecked_faults": [], "fault_periods": [], "begin_fault_period": lambda: None}
+    chaos = Chaos(types.SimpleNamespace(command=lambda _, *words: local(cluster, *words), **state))
 
     def inject(fault, arguments, options):
         options = {name.replace("-", "_").replace("for", "for_"): value for name, value in options.items()}
@@ -109,11 +108,13 @@ def console(cluster):
         ).close()
 
     def inject(fault, arguments, options):
-        needed = [f'value="local {fault}', *(f'name="--{name}"' for name in options)]
+        # A checkbox adds its flag to the page's own words.
+        switches = [f"--{name}" for name, value in options.items() if value is True]
+        flags = {f"--{name}": text(value) for name, value in options.items() if value is not True}
+        needed = [f'value="local {fault}', *(f'{it}"' for it in switches), *(f'name="{it}"' for it in flags)]
         assert any(all(part in form for part in needed) for form in forms), needed
-        flags = {f"--{name}": "on" if value is True else text(value) for name, value in options.items()}
-        submit({"word": " ".join(["local", fault, *arguments.values()]), **flags})
-        submit({"word": f"local heal --id {max(listed(cluster))}"})
+        submit({"order": " ".join(["local", fault, *arguments.values(), *switches]), **flags})
+        submit({"order": f"local heal --id {max(listed(cluster))}"})
 
     return inject
 

@@ -53,7 +53,7 @@ def order(cluster: Cluster, command: str) -> str:
     admitted = connection.getresponse()
     admitted.read()
     headers = {"Cookie": admitted.headers["set-cookie"].split(";")[0], "Origin": f"http://{console.netloc}"}
-    connection.request("POST", "/break", urllib.parse.urlencode({"word": command}), headers)
+    connection.request("POST", "/break", urllib.parse.urlencode({"order": command}), headers)
     return connection.getresponse().read().decode()
 
 
