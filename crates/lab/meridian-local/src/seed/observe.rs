@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     SeedKey,
     entries::{SeedEntry, match_keys},
-    observed::{AliasTarget, Observation, ObservedCluster, ObservedKey},
+    observed::{AliasTarget, Observation, ObservedCluster, ObservedKey, has_description},
     record::SeedRecord,
     seeder::{Seeder, concurrently, failed},
 };
@@ -105,7 +105,9 @@ async fn other_settings(kms: &KmsClient, key: &SeedKey, found: &KeyMetadata) -> 
     let fields = [
         (
             "description",
-            key.description.is_some() && key.description != found.description,
+            key.description.is_some()
+                && has_description(found)
+                && key.description != found.description,
         ),
         (
             "policy",

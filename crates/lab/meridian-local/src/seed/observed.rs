@@ -33,3 +33,7 @@ impl ObservedCluster {
         self.aliases.get(region)?.as_ref().ok()?.get(alias)
     }
 }
+
+pub(super) fn has_description(key: &KeyMetadata) -> bool {
+    key.description.as_ref().is_some_and(|it| !it.is_empty())
+}

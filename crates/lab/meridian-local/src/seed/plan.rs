@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::{
     entries::SeedEntry,
-    observed::{AliasTarget, ObservedCluster, ObservedKey},
+    observed::{AliasTarget, ObservedCluster, ObservedKey, has_description},
     problem::{SeedRefusal, SeedWarning},
     record::{ENABLED, ROTATION, SeedRecord},
 };
@@ -309,7 +309,11 @@ fn key_changes<'a>(entry: &'a SeedEntry<'a>, found: Option<&ObservedKey>) -> Vec
         let position = if key.is_disabled { changes.len() } else { 0 };
         changes.insert(position, KeyChange::SetEnabled);
     }
-    if found.is_some() && entry.has_recorded("description") && is_edited(old, new, "description") {
+    let describes = found.is_some_and(|found| match entry.has_recorded("description") {
+        true => is_edited(old, new, "description"),
+        false => key.description.is_some() && !has_description(&found.metadata),
+    });
+    if describes {
         changes.extend(
             new.regions
                 .iter()
