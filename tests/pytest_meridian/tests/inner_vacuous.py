@@ -32,6 +32,10 @@ def create_nearest_client() -> Any:
     return boto3.client("kms", "eu-west-1" if os.environ["AWS_REGION"].startswith("eu-") else "us-east-1")
 
 
+def call_in(region: str) -> None:
+    boto3.client("kms", region).list_keys()
+
+
 def call_in_child(*regions: str) -> None:
     script = f"import boto3\nfor region in {regions}: boto3.client('kms', region).list_keys()"
     subprocess.run([sys.executable, "-c", script], check=True)
@@ -79,7 +83,18 @@ def test_that_permission_ends_with_its_test(kms_chaos: Chaos) -> None:
 def test_a_program_that_calls_both_regions(kms_chaos: Chaos) -> None:
     kms_chaos.isolate("eu-west-1")
     APPLICATIONS["lower"]()
-    boto3.client("kms", IMPORTED_REGION.lower()).list_keys()
+    call_in(IMPORTED_REGION.lower())
+
+
+@pytest.mark.parametrize("observer", ["test", "child"])
+def test_a_look_at_the_faulted_region_excuses_no_program(kms_chaos: Chaos, observer: str) -> None:
+    """Set AWS_DEFAULT_REGION"""
+    kms_chaos.fail_calls(region="eu-west-1", delay_ms=1)
+    if observer == "child":
+        call_in_child(IMPORTED_REGION)
+    else:
+        boto3.client("kms", IMPORTED_REGION).list_keys()
+    APPLICATIONS["lower"]()
 
 
 def test_a_child_that_fails_over(kms_chaos: Chaos) -> None:

@@ -1,11 +1,12 @@
 """The decision whether a fault has missed the program. The cluster's default Region is US, and the shell's is EU."""
 
+import itertools
 import os
 from typing import Any
 
 import boto3
 import pytest
-from pytest_meridian.default_region import ProgramRequest, RegionSource, missed_faults
+from pytest_meridian.default_region import ProgramRequest, RegionSource, Sender, missed_faults
 from pytest_meridian.redirect import LiteralRegion
 
 US, EU, AP = "us-east-1", "eu-west-1", "ap-south-1"
@@ -37,14 +38,23 @@ CASES = {
 @pytest.mark.parametrize("case", CASES)
 def test_a_fault_has_missed_if_the_program_may_have_taken_another_default(case):
     faulted, chosen, requests, expected = CASES[case]
-    assert missed_faults(faulted, {US, EU}, chosen, {ProgramRequest(*request) for request in requests}) == expected
+    requests = {ProgramRequest(*request, Sender.OTHER_FILE) for request in requests}
+    assert missed_faults(faulted, {US, EU}, chosen, requests) == expected
+
+
+@pytest.mark.parametrize("source", RegionSource)
+@pytest.mark.parametrize(("observer", "program"), list(itertools.product(Sender, repeat=2)))
+def test_only_the_programs_own_request_to_the_faulted_region_shows_a_failover(source, observer, program):
+    requests = {ProgramRequest(EU, source, True, observer), ProgramRequest(US, UNKNOWN, False, program)}
+    is_shown = program in (observer, Sender.TEST_FUNCTION)
+    assert missed_faults({EU}, {US, EU}, set(), requests) == (set() if is_shown else {(EU, US)})
 
 
 @pytest.mark.parametrize("source", [LITERAL, UNKNOWN])
 @pytest.mark.parametrize("faulted", [US, EU])
 @pytest.mark.parametrize("called", [US, EU])
 def test_nothing_is_ambiguous_if_the_shell_and_the_cluster_agree(source, faulted, called):
-    assert missed_faults({faulted}, {US}, set(), {ProgramRequest(called, source, False)}) == set()
+    assert missed_faults({faulted}, {US}, set(), {ProgramRequest(called, source, False, Sender.CHILD)}) == set()
 
 
 @pytest.mark.parametrize(

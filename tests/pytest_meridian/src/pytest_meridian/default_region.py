@@ -7,12 +7,16 @@ A program may compute its Region from either in any way, so every request to one
 import collections
 import enum
 import os
+import sys
+import traceback
 from collections.abc import Callable
 from typing import NamedTuple
 
 from pytest_meridian.cluster import Cluster
 from pytest_meridian.profiles import Profiles
-from pytest_meridian.redirect import REGION_VARIABLES, ImplicitRegion, LiteralRegion, PluginRegion
+from pytest_meridian.redirect import REGION_VARIABLES, TEST_FILE, ImplicitRegion, LiteralRegion, PluginRegion
+
+SDK_PACKAGES = ("botocore", "aiobotocore", "pytest_meridian")
 
 
 class RegionSource(enum.Enum):
@@ -23,6 +27,15 @@ class RegionSource(enum.Enum):
     UNKNOWN = enum.auto()
 
 
+class Sender(enum.Enum):
+    """The code that has called the SDK."""
+
+    TEST_FUNCTION = enum.auto()
+    TEST_FILE = enum.auto()
+    OTHER_FILE = enum.auto()
+    CHILD = enum.auto()
+
+
 class ProgramRequest(NamedTuple):
     """A KMS request after the test's first fault, from a client that is not the plugin's."""
 
@@ -30,6 +43,7 @@ class ProgramRequest(NamedTuple):
     source: RegionSource
     #: Whether a fault of that Region was in force.
     is_under_fault: bool
+    sender: Sender
 
 
 def missed_faults(
@@ -44,9 +58,10 @@ def missed_faults(
         return (may_be_default or request.source is RegionSource.DEFAULT) and request.region not in faulted | chosen
 
     def is_failover(target: str, request: ProgramRequest) -> bool:
-        sources = {other.source for other in requests if other.region == target and other.is_under_fault}
-        # Two clients without a Region disagree only because the plugin has replaced the default, and a test may use a
-        # literal only to see that the Region is down.
+        # A test may call the Region itself, only to see that it is down.
+        own = (other for other in requests if request.sender in (other.sender, Sender.TEST_FUNCTION))
+        sources = {other.source for other in own if other.region == target and other.is_under_fault}
+        # Two clients without a Region disagree only because the plugin has replaced the default.
         return RegionSource.UNKNOWN in sources if request.source is RegionSource.DEFAULT else bool(sources)
 
     return {
@@ -85,7 +100,7 @@ class DefaultRegion:
             is_under_fault = region in cluster.faulted_regions and region in cluster.regions_under_fault()
             self.sent[region, is_under_fault] += 1
             if not isinstance(region, PluginRegion):
-                self._requests.add(ProgramRequest(region, _source(region), is_under_fault))
+                self._requests.add(ProgramRequest(region, _source(region), is_under_fault, _sender()))
                 self._variable_regions |= _variable_regions()
 
     def forget(self) -> None:
@@ -124,7 +139,7 @@ class DefaultRegion:
         # The gateway may have judged a request of this process the other way.
         disputed = self.sent - seen
         return {
-            ProgramRequest(region, RegionSource.UNKNOWN, is_under_fault)
+            ProgramRequest(region, RegionSource.UNKNOWN, is_under_fault, Sender.CHILD)
             for (region, is_under_fault), count in (seen - self.sent).items()
             if count > disputed[region, not is_under_fault]
         }
@@ -132,6 +147,15 @@ class DefaultRegion:
 
 def _variable_regions() -> set[str]:
     return {os.environ[name].strip().lower() for name in REGION_VARIABLES if name in os.environ}
+
+
+def _sender() -> Sender:
+    frames = (frame for frame, _ in traceback.walk_stack(sys._getframe()))
+    callers = (it.f_code for it in frames if it.f_globals.get("__name__", "").partition(".")[0] not in SDK_PACKAGES)
+    caller = next(callers)
+    if caller.co_name.startswith("test"):
+        return Sender.TEST_FUNCTION
+    return Sender.TEST_FILE if TEST_FILE.fullmatch(os.path.basename(caller.co_filename)) else Sender.OTHER_FILE
 
 
 def _source(region: str) -> RegionSource:
