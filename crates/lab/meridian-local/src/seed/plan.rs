@@ -114,8 +114,11 @@ impl<'a> Planner<'a> {
         if let Some(found) = found {
             if let Some(field) = self.conflict(entry, found) {
                 let target = self.observed.alias(&entry.region, &new.entry);
+                let was_applied = new
+                    .regional_aliases()
+                    .all(|(region, alias)| self.observed.alias(region, alias).is_some());
                 // Without a record, only the alias has led to this key, which is a client's.
-                if old.is_none() && target.is_some_and(|target| target.is_updated) {
+                if old.is_none() && was_applied && target.is_some_and(|target| target.is_updated) {
                     self.warn(SeedWarning::MovedAlias(
                         new.entry.clone(),
                         entry.region.clone(),

@@ -231,6 +231,10 @@ fn a_clients_key_behind_a_moved_alias_is_not_compared_with_the_entry() {
     model.records.clear();
     assert_eq!(model.start(file).unwrap(), NOTHING);
     assert!(model.warnings[0].starts_with("a client has moved"));
+    // The entry's own key is unknown, so nothing can take another alias.
+    let refused = model.start(&file.replace("']", "', 'alias/b']"));
+    let refusal = SeedRefusal::FixedField("material", "clients".into());
+    assert_eq!(refused, Err(refusal));
 }
 
 /// Distributes five aliases over two entries with ids and two without, or leaves them out.
