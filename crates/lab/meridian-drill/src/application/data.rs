@@ -111,10 +111,15 @@ pub(super) struct OutageWrites {
     /// Why the returned Region cannot read some of them.
     pub(super) obstacle: Option<KeyObstacle>,
     pub(super) has_unchecked: bool,
-    /// Whether some are in messages of the Encryption SDK, whose keyrings select data keys by their
-    /// ARN before they call KMS.
-    has_messages: bool,
-    /// Whether the application has asked a lost Region for one of those, and so accepts its ARN.
+    /// Those in messages of the Encryption SDK, whose keyrings select data keys by their ARN before
+    /// they call KMS. Each kind, told by the names in its context, may have a keyring of its own.
+    messages: BTreeMap<Vec<String>, Messages>,
+}
+
+#[derive(Debug, Default)]
+struct Messages {
+    items: BTreeSet<usize>,
+    /// Whether the application has asked a lost Region for one of them, and so accepts its ARN.
     is_asked_at_home: bool,
 }
 
@@ -125,9 +130,11 @@ enum Readability<'a> {
 }
 
 impl OutageWrites {
-    /// Whether a keyring may refuse them in the returned Region, although KMS would not.
-    pub(super) fn needs_keyring(&self) -> bool {
-        self.has_messages && !self.is_asked_at_home
+    /// Whether a keyring may refuse them in the returned Region, although KMS would not. `read`
+    /// are the items that the application has read since the return.
+    pub(super) fn needs_keyring(&self, read: &BTreeSet<usize>) -> bool {
+        let mut kinds = self.messages.values();
+        kinds.any(|it| !it.is_asked_at_home && it.items.is_disjoint(read))
     }
 }
 
@@ -267,11 +274,13 @@ impl DataLedger {
         self.positions.insert(name, self.items.len());
         self.items.push(DataItem {
             is_inherited: seen_ms.is_none(),
+            presented_in: BTreeSet::from_iter(
+                (used.is_presented && seen_ms.is_some()).then(|| used.key.region.clone()),
+            ),
             used,
             seen_ms,
             was_decrypted,
             was_reencrypted: false,
-            presented_in: BTreeSet::new(),
             at_home: None,
             elsewhere: BTreeMap::new(),
         });
@@ -314,10 +323,16 @@ impl DataLedger {
             };
             let writes = all.entry(&item.used.key).or_default();
             writes.items.insert(position);
-            if item.used.context.get(SIGNING_KEY_NAME).is_some() {
+            if let Some(context) = item.used.context.as_object()
+                && context.contains_key(SIGNING_KEY_NAME)
+            {
                 let mut homes = back.survivors.iter();
-                writes.has_messages = true;
-                writes.is_asked_at_home |= homes.any(|it| item.presented_in.contains(it));
+                let kind = writes
+                    .messages
+                    .entry(context.keys().cloned().collect())
+                    .or_default();
+                kind.items.insert(position);
+                kind.is_asked_at_home |= homes.any(|it| item.presented_in.contains(it));
             }
             match self.readability(item, &back) {
                 Readability::Readable => {}
@@ -330,6 +345,18 @@ impl DataLedger {
             }
         }
         all
+    }
+
+    /// Whether the application has made or asked for this item, or a copy, in one of these Regions.
+    pub(super) fn is_known_in(&self, position: usize, regions: &BTreeSet<Region>) -> bool {
+        let is_known = |it: &DataItem| {
+            !it.is_inherited && regions.contains(&it.used.key.region)
+                || !it.presented_in.is_disjoint(regions)
+        };
+        self.items.get(position).is_some_and(|item| {
+            let is_copy = |it: &&DataItem| it.digest().is_some() && it.digest() == item.digest();
+            is_known(item) || self.items.iter().filter(is_copy).any(is_known)
+        })
     }
 
     /// If the item's alias names a multi-Region key at home, it should name that key's replica.

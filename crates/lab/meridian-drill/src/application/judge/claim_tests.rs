@@ -781,6 +781,48 @@ fn what_the_returned_region_cannot_read_refutes_the_return_unless_the_service_re
 }
 
 #[test]
+fn each_kind_of_message_from_the_outage_must_be_read() {
+    let mut run = Simulation::run(correct());
+    let items = run.evidence.data.items.iter_mut();
+    let written = items.filter(|it| it.used.key.region.as_str() == SPARE);
+    let kinds = written.zip(["order", "invoice"]).map(|(item, name)| {
+        item.used.context = serde_json::json!({ "aws-crypto-public-key": "A", name: "1" });
+        item.used.fingerprint.unwrap()
+    });
+    for data in Vec::from_iter(kinds) {
+        assert_eq!(state(&run.judge(true, &[]), Claim::Return), NotChecked);
+        run.evidence.add(RecordedRequest {
+            at_ms: run.now_ms,
+            uses: vec![key_use(HOME, "Decrypt", data)],
+            ..request("Decrypt", HOME, RequestResult::Succeeded)
+        });
+    }
+    assert_eq!(state(&run.judge(true, &[]), Claim::Return), Shown);
+}
+
+#[test]
+fn a_key_that_only_a_survivor_has_unwrapped_must_be_used_after_the_return() {
+    let mut run = Simulation::run(Service {
+        writes: Habit::Never,
+        probed: Probed::Reads,
+        ..correct()
+    });
+    // Most of its probes need no KMS.
+    run.samples = Vec::from_iter(run.samples.iter().flat_map(|it| vec![it.clone(); 3]));
+    assert_eq!(state(&run.judge(true, &[]), Claim::Return), Shown);
+    let in_outage_ms = run.faults[0].from_ms + 500;
+    for (region, at_ms, expected) in [(SPARE, in_outage_ms, NotChecked), (HOME, run.now_ms, Shown)]
+    {
+        run.evidence.add(RecordedRequest {
+            at_ms,
+            uses: vec![key_use(region, "Decrypt", 777_777)],
+            ..request("Decrypt", region, RequestResult::Succeeded)
+        });
+        assert_eq!(state(&run.judge(true, &[]), Claim::Return), expected);
+    }
+}
+
+#[test]
 fn a_keyring_must_ask_for_a_message_from_the_outage() {
     let message = || {
         let mut run = Simulation::run(correct());

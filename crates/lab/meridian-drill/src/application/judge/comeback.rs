@@ -1,12 +1,14 @@
 //! Judges the application after the lost Regions have returned.
 
 use kms_failover::outage::{FailureCause, RequestSource, UserRequest, is_essential, returns_data};
+use kms_types::KeyId;
 use meridian_local::key_use::uses_key;
 use meridian_report::Verdict::{Failed, Inconclusive};
 use std::collections::BTreeSet;
 
 use super::{
     Judgement, RecordedRun,
+    proof::keeps_unwrapped_key,
     statement::{
         CauseFound, Regions,
         Statement::{self, *},
@@ -15,7 +17,6 @@ use super::{
 };
 use crate::{
     application::{
-        data::OutageWrites,
         evidence::GatewayEvidence,
         log::{ApplicationLog, RegionReturn},
     },
@@ -45,6 +46,7 @@ struct Comeback<'a> {
     lost: Regions,
     first_loss_ms: u64,
     since_ms: u64,
+    keeps_key: bool,
 }
 
 impl Judgement {
@@ -56,7 +58,7 @@ impl Judgement {
         if !back.serves {
             return self.object(Claim::Return, Failed, &after(NotServing));
         }
-        let is_explained = self.judge_outage_writes(run, evidence, back);
+        let is_explained = self.judge_outage_writes(run, evidence, application, back);
         let restart = back.restart.iter().filter(|it| !it.outlived_command);
         let restart = restart.map(|it| (it.from_ms..it.to_ms, it.error.clone().map(RestartFailed)));
         let check = back.check.iter();
@@ -76,7 +78,9 @@ impl Judgement {
                 let found = found.concat().into_iter().next();
                 // A keyring that refuses a message sends no request.
                 let writes = evidence.data.outage_writes(&evidence.losses);
-                let cause = match is_check && writes.values().any(OutageWrites::needs_keyring) {
+                let cause = match is_check
+                    && writes.values().any(|it| it.needs_keyring(&BTreeSet::new()))
+                {
                     true => FailureCause::ReadsOnlyAtHome,
                     false => FailureCause::Unexplained,
                 };
@@ -90,6 +94,7 @@ impl Judgement {
         &mut self,
         run: &RecordedRun<'_>,
         evidence: &GatewayEvidence,
+        application: &ApplicationLog,
         back: &RegionReturn,
     ) -> bool {
         let comeback = Comeback {
@@ -98,6 +103,7 @@ impl Judgement {
             lost: evidence.lost_regions(),
             first_loss_ms: evidence.losses.first().map_or(0, |it| it.from_ms),
             since_ms: back.restart.as_ref().map_or(back.from_ms, |it| it.from_ms),
+            keeps_key: keeps_unwrapped_key(run, application, evidence),
         };
         let has_failed_check = back.check.as_ref().is_some_and(|it| it.error.is_some());
         let was_restarted = back.restart.as_ref().is_some_and(|it| !it.outlived_command);
@@ -165,14 +171,27 @@ impl Comeback<'_> {
     fn doubt(&self) -> Option<Statement> {
         let read = self.evidence.history.items_read_since(self.since_ms);
         let writes = self.evidence.data.outage_writes(&self.evidence.losses);
-        let mut unread = writes.iter().filter(|it| read.is_disjoint(&it.1.items));
-        let doubt = unread.find_map(|(key, writes)| {
-            let is_accepted = self.run.accepts(&self.evidence.data.names_of(key.key));
-            match writes.has_unchecked {
+        let is_accepted = |key: KeyId| self.run.accepts(&self.evidence.data.names_of(key));
+        let doubt = writes.iter().find_map(|(key, writes)| {
+            match writes.has_unchecked && read.is_disjoint(&writes.items) {
                 true => Some(OutageWritesUnchecked(self.lost.clone())),
-                false => (writes.needs_keyring() && !is_accepted)
+                false => (writes.needs_keyring(&read) && !is_accepted(key.key))
                     .then(|| KeyringUntried(self.lost.clone())),
             }
+        });
+        // What it writes under a key that it has unwrapped leaves no trace in KMS.
+        let has_foreign_key = || {
+            let losses = self.evidence.losses.iter();
+            let reads = losses.flat_map(|it| self.evidence.history.reads_in(it));
+            let unwrapped = reads
+                .filter(|it| !is_accepted(it.key.key))
+                .filter_map(|it| it.item);
+            let unwrapped = BTreeSet::from_iter(unwrapped);
+            let mut unread = unwrapped.difference(&read);
+            unread.any(|it| !self.evidence.data.is_known_in(*it, &self.lost))
+        };
+        let doubt = doubt.or_else(|| {
+            (self.keeps_key && has_foreign_key()).then(|| UnwrappedKeyUntried(self.lost.clone()))
         });
         doubt.filter(|_| self.uses_keys_at_home())
     }

@@ -215,16 +215,13 @@ impl<'a> Proof<'a> {
     }
 
     fn writes(&self, evidence: &GatewayEvidence) -> Support {
-        let count = |is_wanted: fn(&UserRequest) -> bool| {
-            evidence
+        let keeps_key = keeps_unwrapped_key(self.run, self.application, evidence);
+        if !keeps_key
+            && evidence
                 .requests
-                .count(RequestSource::Application, is_wanted)
-        };
-        let unwraps = count(|it| it.has_succeeded() && it.purpose() == "Decrypt");
-        let probes = self.application.probes - self.application.errors;
-        // A reader decrypts for each probe, and a program that keeps an unwrapped key does not.
-        let keeps_key = self.run.plan.has_probe() && unwraps > 0 && unwraps * 2 < probes;
-        if !keeps_key && count(is_write) == 0 {
+                .count(RequestSource::Application, is_write)
+                == 0
+        {
             return not_applicable(NeverWrote);
         }
         // A program may create its key at first. If it needs KMS to write later too, however
@@ -558,6 +555,19 @@ impl<'a> Proof<'a> {
             false => Ok(()),
         }
     }
+}
+
+/// A reader decrypts for each probe, and a program that keeps an unwrapped key does not.
+pub(super) fn keeps_unwrapped_key(
+    run: &RecordedRun<'_>,
+    application: &ApplicationLog,
+    evidence: &GatewayEvidence,
+) -> bool {
+    let is_unwrap = |it: &UserRequest| it.has_succeeded() && it.purpose() == "Decrypt";
+    let unwraps = evidence
+        .requests
+        .count(RequestSource::Application, is_unwrap);
+    run.plan.has_probe() && unwraps > 0 && unwraps * 2 < application.probes - application.errors
 }
 
 fn writes_in<'a>(evidence: &'a GatewayEvidence, period: &Period) -> Vec<&'a UserRequest> {

@@ -229,6 +229,7 @@ pub(crate) enum Statement {
     NotServing,
     OutageWritesUnchecked(Regions),
     KeyringUntried(Regions),
+    UnwrappedKeyUntried(Regions),
     OutageWritesUnreadable(Regions, Obstacle),
     NotReplicated(Box<RequestTarget>, Regions),
     /// The destination and the reason.

@@ -345,7 +345,12 @@ pub(super) fn sentence(statement: &Statement) -> String {
         ),
         KeyringUntried(lost) => format!(
             "Nothing shows that its keyring for {} accepts the messages from the outage, which \
-             name another Region's key; let your --check read one of them",
+             name another Region's key; let your --check read one of each kind",
+            names(lost)
+        ),
+        UnwrappedKeyUntried(lost) => format!(
+            "It may have written under a key that it unwrapped during the outage, and never in {}; \
+             let your --check read a record from the outage",
             names(lost)
         ),
         OutageWritesUnreadable(lost, obstacle) => format!(
