@@ -9,7 +9,7 @@ import pytest
 from harness import clients, settings
 from harness.cluster import Cluster, wait_until
 
-HOME, SECOND = settings.REGIONS[:2]
+HOME, SECOND, THIRD = settings.REGIONS
 ONE, TWO, OWN = (str(uuid.UUID(int=n)) for n in range(1, 4))
 
 
@@ -157,6 +157,18 @@ def test_a_promoted_key_still_takes_edits(project):
     clients.wait_primary(project.kms(), promoted, SECOND)
     assert project.start(key("ab", replicas=[SECOND])) == {"a": promoted, "b": promoted}
     assert project.start(key("ab", region=SECOND, replicas=[HOME])) == {"a": promoted, "b": promoted}
+
+
+@pytest.mark.parametrize("project", [(HOME, SECOND, THIRD)], indirect=True)
+def test_only_a_client_moves_the_primary_and_the_seed_adds_replicas_there(project):
+    moved = project.start(key("a", replicas=[SECOND]))["a"]
+    assert "`region` has changed" in project.refusal(key("a", region=SECOND, replicas=[HOME]))
+    project.start(key("a", replicas=[SECOND]))
+    project.kms().update_primary_region(KeyId=moved, PrimaryRegion=SECOND)
+    for region in (HOME, SECOND):
+        clients.wait_primary(project.kms(region), moved, SECOND)
+    project.start(key("a", replicas=[SECOND, THIRD]))
+    assert project.kms(THIRD).describe_key(KeyId="alias/a")["KeyMetadata"]["KeyId"] == moved
 
 
 def test_a_refused_seed_changes_nothing(project):

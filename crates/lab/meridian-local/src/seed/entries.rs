@@ -30,7 +30,7 @@ enum KeyEvidence {
     LegacyAlias,
     /// A client has moved all aliases away.
     LegacySettings,
-    FirstAlias,
+    UnrecordedAlias,
 }
 
 pub(super) fn list<'a>(
@@ -114,7 +114,7 @@ pub(super) fn match_keys<'a>(
                     add(KeyEvidence::RecordedFirstAlias, &old.id);
                 } else if old.entry == new.entry {
                     add(KeyEvidence::FormerFirstAlias, &old.id);
-                } else if !taken.contains(&old.entry) {
+                } else if !taken.contains(&old.entry) && old.aliases.contains(alias) {
                     add(KeyEvidence::RecordedAlias, &old.id);
                 }
             }
@@ -122,7 +122,10 @@ pub(super) fn match_keys<'a>(
             match by_id.get(&target.id).filter(|old| old.is_legacy()) {
                 Some(old) if is_equal(old) => add(KeyEvidence::LegacyAliasAndSettings, &old.id),
                 Some(old) => add(KeyEvidence::LegacyAlias, &old.id),
-                None if position == 0 => add(KeyEvidence::FirstAlias, &target.id),
+                // Releases without records left the other aliases where they were.
+                None if position == 0 || records.is_empty() && !is_updated => {
+                    add(KeyEvidence::UnrecordedAlias, &target.id);
+                }
                 None => {}
             }
             if is_updated || !by_id.contains_key(&target.id) {

@@ -107,7 +107,7 @@ impl Seeder<'_> {
                     "Policy": key.policy,
                     "Tags": Vec::from_iter(key.tag_list()),
                 });
-                (home, "ReplicateKey", input)
+                (&plan.primary, "ReplicateKey", input)
             }
             KeyChange::AwaitReplica(region) => {
                 return await_replica(&self.client(region), id).await;
@@ -207,7 +207,9 @@ fn warn(warning: &SeedWarning) {
 
 fn warn_or_fail(plan: &KeyPlan<'_>, error: CallFailure) -> Result<(), Error> {
     let name = &plan.record.entry;
-    if error.status != 400 || !plan.is_unchanged {
+    // A legacy record does not show an edit of the aliases, and no client can reserve a name.
+    let is_reserved = error.code == "NotAuthorizedException";
+    if error.status != 400 || !plan.is_unchanged || is_reserved {
         return Err(failed(name, error));
     }
     warn(&SeedWarning::Incomplete(name.clone(), error));

@@ -30,6 +30,8 @@ pub(super) struct KeyPlan<'a> {
     pub record: SeedRecord,
     /// The file of an earlier record, which goes if the new one has another name.
     pub replaces: Option<String>,
+    /// The Region of the key's primary, which a client may have moved.
+    pub primary: Region,
     /// The entry has not been edited, so a refusal by KMS is due to a client and only warns.
     pub is_unchanged: bool,
 }
@@ -73,6 +75,13 @@ pub(super) fn plan<'a>(
             .filter_map(|region| observed.aliases.get(region));
         let mut errors = listings.filter_map(|listing| listing.as_ref().err());
         let name = entry.new.entry.clone();
+        if let Some(old) = entry
+            .old
+            .filter(|old| !old.is_legacy() && old.file() == entry.new.file())
+            && old.account != entry.new.account
+        {
+            return Err(SeedRefusal::OtherAccount(name, old.account.clone()));
+        }
         match errors.next().map_or(found.as_ref(), Err) {
             Ok(found) => planner.add(entry, found.as_ref())?,
             Err(error) if entry.old.is_some_and(|old| is_unchanged(old, &entry.new)) => {
@@ -114,11 +123,13 @@ impl<'a> Planner<'a> {
         if let Some(found) = found {
             if let Some(field) = self.conflict(entry, found) {
                 let target = self.observed.alias(&entry.region, &new.entry);
-                let was_applied = new
+                let takes_alias = new
                     .regional_aliases()
-                    .all(|(region, alias)| self.observed.alias(region, alias).is_some());
-                // Without a record, only the alias has led to this key, which is a client's.
-                if old.is_none() && was_applied && target.is_some_and(|target| target.is_updated) {
+                    .any(|it| self.recorded_aliases.contains(&it));
+                // Only the alias has led to this key, which is a client's. Earlier releases have
+                // written records of such keys.
+                let is_unrecorded = old.is_none_or(|old| old.is_legacy() && is_unchanged);
+                if is_unrecorded && !takes_alias && target.is_some_and(|target| target.is_updated) {
                     self.warn(SeedWarning::MovedAlias(
                         new.entry.clone(),
                         entry.region.clone(),
@@ -158,6 +169,9 @@ impl<'a> Planner<'a> {
             changes,
             record,
             replaces: old.map(SeedRecord::file),
+            primary: found
+                .and_then(|found| found.metadata.primary_region()?.parse().ok())
+                .unwrap_or_else(|| entry.region.clone()),
             is_unchanged,
         });
         Ok(())
@@ -200,12 +214,21 @@ impl<'a> Planner<'a> {
                 self.observed.regions.contains(region) && !entry.new.regions.contains(region)
             })
         });
+        // A file may spell out a default, or leave it out.
+        let is_default = |field: &str| match field {
+            "spec" => metadata.key_spec.as_deref() == Some("SYMMETRIC_DEFAULT"),
+            "usage" => metadata.key_usage.as_deref() == Some("ENCRYPT_DECRYPT"),
+            _ => false,
+        };
         let edits = FIXED_FIELDS.map(|field| {
-            (
-                field,
-                entry.has_recorded(field) && is_edited(entry.old, &entry.new, field),
-            )
+            let differs = entry.has_recorded(field) && is_edited(entry.old, &entry.new, field);
+            (field, differs && !is_default(field))
         });
+        // The entry may follow its key to a new primary, but it cannot move that.
+        let moves_primary = entry.old.is_some_and(|old| old.file() != entry.new.file())
+            && metadata
+                .primary_region()
+                .is_some_and(|it| it != entry.region.as_str());
         let mismatches = [
             ("spec", key.spec.is_some() && key.spec != metadata.key_spec),
             (
@@ -222,6 +245,7 @@ impl<'a> Planner<'a> {
                 !key.replicas.is_empty() && metadata.multi_region != Some(true),
             ),
             ("replicas", loses_replica),
+            ("region", moves_primary),
         ];
         edits
             .into_iter()
@@ -317,10 +341,14 @@ fn key_changes<'a>(entry: &'a SeedEntry<'a>, found: Option<&ObservedKey>) -> Vec
         false => key.description.is_some() && !has_description(&found.metadata),
     });
     if describes {
+        // Without a record, a replica's description may be a client's.
+        let is_reached =
+            |region: &&Region| entry.has_recorded("description") || **region == entry.region;
         changes.extend(
             new.regions
                 .iter()
                 .filter(is_member)
+                .filter(is_reached)
                 .map(KeyChange::SetDescription),
         );
     }

@@ -19,6 +19,10 @@ pub(super) enum SeedRefusal {
     FixedField(&'static str, String),
     #[error("key {0} is pending deletion; undo the edit of its entry, or cancel the deletion")]
     PendingDeletion(String),
+    #[error(
+        "key {0} was seeded in account {1}; use that account, or give the key another id; {REMEDY}"
+    )]
+    OtherAccount(String, String),
     #[error("cannot read key `{0}` or its aliases: {1}")]
     Unreadable(String, CallFailure),
 }

@@ -231,10 +231,55 @@ fn a_clients_key_behind_a_moved_alias_is_not_compared_with_the_entry() {
     model.records.clear();
     assert_eq!(model.start(file).unwrap(), NOTHING);
     assert!(model.warnings[0].starts_with("a client has moved"));
-    // The entry's own key is unknown, so nothing can take another alias.
-    let refused = model.start(&file.replace("']", "', 'alias/b']"));
+    // The entry's own key is unknown, so it cannot take another entry's alias.
+    model
+        .start(&format!("{file}\nid='k'; aliases=['alias/b']"))
+        .unwrap();
+    let refused = model.start(&format!("{}\nid='k'", file.replace("']", "', 'alias/b']")));
     let refusal = SeedRefusal::FixedField("material", "clients".into());
     assert_eq!(refused, Err(refusal));
+}
+
+#[test]
+fn an_abandoned_key_takes_no_alias_from_a_live_one() {
+    let mut model = Model::seeded("aliases=['alias/a']\naliases=['alias/b']");
+    model.start("aliases=['alias/b', 'alias/a']").unwrap();
+    model.start("aliases=['alias/c', 'alias/a']").unwrap();
+    assert_eq!(model.aliases["alias/a"].0, "drawn1");
+    assert_eq!(model.aliases["alias/c"].0, "drawn1");
+}
+
+#[test]
+fn without_records_any_untouched_alias_finds_the_key() {
+    let file = "aliases=['alias/a', 'alias/b']; material='one'";
+    for is_moved in [false, true] {
+        let mut model = Model::seeded(file);
+        model.records.clear();
+        model.aliases.remove("alias/a");
+        if is_moved {
+            model.keys.insert("clients".into(), SeedKey::default());
+            model.move_alias("alias/a", "clients");
+        }
+        model.start(file).unwrap();
+        assert_eq!(model.aliases["alias/b"].0, "drawn0");
+        assert_eq!(model.aliases["alias/a"].0 == "clients", is_moved);
+    }
+}
+
+#[test]
+fn a_default_may_be_spelled_out_or_left_out() {
+    let mut model = Model::seeded("id='k'; spec='SYMMETRIC_DEFAULT'\nid='l'; spec='HMAC_256'");
+    assert_eq!(model.start("id='k'").unwrap(), NOTHING);
+    assert!(model.start("id='k'; spec='HMAC_256'").is_err());
+    assert!(model.start("id='l'").is_err());
+}
+
+#[test]
+fn a_key_of_another_account_is_refused() {
+    let mut model = Model::seeded("id='k'");
+    model.records.get_mut("k").unwrap().account = "other".into();
+    let refusal = SeedRefusal::OtherAccount("k".into(), "other".into());
+    assert_eq!(model.start("id='k'"), Err(refusal));
 }
 
 /// Distributes five aliases over two entries with ids and two without, or leaves them out.
