@@ -86,15 +86,25 @@ def test_a_program_that_calls_both_regions(kms_chaos: Chaos) -> None:
     call_in(IMPORTED_REGION.lower())
 
 
-@pytest.mark.parametrize("observer", ["test", "child"])
+@pytest.mark.parametrize("observer", ["test", "child", "pool"])
 def test_a_look_at_the_faulted_region_excuses_no_program(kms_chaos: Chaos, observer: str) -> None:
     """Set AWS_DEFAULT_REGION"""
     kms_chaos.fail_calls(region="eu-west-1", delay_ms=1)
     if observer == "child":
         call_in_child(IMPORTED_REGION)
+    elif observer == "pool":
+        with ThreadPoolExecutor() as pool:
+            pool.submit(boto3.client("kms", IMPORTED_REGION).list_keys).result()
     else:
         boto3.client("kms", IMPORTED_REGION).list_keys()
     APPLICATIONS["lower"]()
+
+
+def test_a_milder_fault_in_the_other_region_excuses_nothing(kms_chaos: Chaos) -> None:
+    """Set AWS_DEFAULT_REGION"""
+    kms_chaos.delay("us-east-1", "eu-west-1", 1)
+    kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
+    EARLY.list_keys()
 
 
 def test_a_child_that_fails_over(kms_chaos: Chaos) -> None:

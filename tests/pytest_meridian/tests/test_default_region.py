@@ -6,11 +6,12 @@ from typing import Any
 
 import boto3
 import pytest
-from pytest_meridian.default_region import ProgramRequest, RegionSource, Sender, missed_faults
+from pytest_meridian.default_region import CHILD, TEST_FUNCTION, ProgramRequest, RegionSource, missed_faults
 from pytest_meridian.redirect import LiteralRegion
 
 US, EU, AP = "us-east-1", "eu-west-1", "ap-south-1"
 DEFAULT, LITERAL, UNKNOWN = RegionSource.DEFAULT, RegionSource.LITERAL, RegionSource.UNKNOWN
+SENDERS = [TEST_FUNCTION, CHILD, "helpers.py", "app.py"]
 # The faulted Regions, those that the test chose, the requests, and the result.
 CASES = {
     "no request": ({EU}, set(), [], set()),
@@ -38,15 +39,15 @@ CASES = {
 @pytest.mark.parametrize("case", CASES)
 def test_a_fault_has_missed_if_the_program_may_have_taken_another_default(case):
     faulted, chosen, requests, expected = CASES[case]
-    requests = {ProgramRequest(*request, Sender.OTHER_FILE) for request in requests}
+    requests = {ProgramRequest(*request, "app.py") for request in requests}
     assert missed_faults(faulted, {US, EU}, chosen, requests) == expected
 
 
 @pytest.mark.parametrize("source", RegionSource)
-@pytest.mark.parametrize(("observer", "program"), list(itertools.product(Sender, repeat=2)))
+@pytest.mark.parametrize(("observer", "program"), list(itertools.product(SENDERS, repeat=2)))
 def test_only_the_programs_own_request_to_the_faulted_region_shows_a_failover(source, observer, program):
     requests = {ProgramRequest(EU, source, True, observer), ProgramRequest(US, UNKNOWN, False, program)}
-    is_shown = program in (observer, Sender.TEST_FUNCTION)
+    is_shown = program in (observer, TEST_FUNCTION)
     assert missed_faults({EU}, {US, EU}, set(), requests) == (set() if is_shown else {(EU, US)})
 
 
@@ -54,7 +55,7 @@ def test_only_the_programs_own_request_to_the_faulted_region_shows_a_failover(so
 @pytest.mark.parametrize("faulted", [US, EU])
 @pytest.mark.parametrize("called", [US, EU])
 def test_nothing_is_ambiguous_if_the_shell_and_the_cluster_agree(source, faulted, called):
-    assert missed_faults({faulted}, {US}, set(), {ProgramRequest(called, source, False, Sender.CHILD)}) == set()
+    assert missed_faults({faulted}, {US}, set(), {ProgramRequest(called, source, False, CHILD)}) == set()
 
 
 @pytest.mark.parametrize(

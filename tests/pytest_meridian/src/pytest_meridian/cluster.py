@@ -81,8 +81,8 @@ class Cluster:
         self.adds_regions = add_regions
         #: The ids of the faults that a request must have matched when the test ends.
         self.unchecked_faults: list[int] = []
-        #: The Regions that the test's faults name.
-        self.faulted_regions: set[str] = set()
+        #: The Regions that each of the test's faults names.
+        self.fault_targets: set[frozenset[str]] = set()
         #: From the first of those faults on: the id of a call, and the Regions under a lasting fault after it.
         self.fault_periods: list[tuple[int, set[str]]] = []
         #: The Regions whose faults the test's program need not meet.
@@ -190,11 +190,18 @@ class Cluster:
         self.chaos = Chaos(self)
         return self.chaos
 
-    def regions_under_fault(self, only_lasting: bool = False) -> set[str]:
-        """The Regions named by the faults that are still in force. A lasting fault does not end by itself."""
+    @property
+    def faulted_regions(self) -> set[str]:
+        return set().union(*self.fault_targets)
+
+    def targets_in_force(self, only_lasting: bool = False) -> set[frozenset[str]]:
+        """The Regions named by each fault that is still in force. A lasting fault does not end by itself."""
         faults = self.control("GET", "/v1/faults?all=true")["faults"] if self._regions_by_fault else []
         faults = [fault for fault in faults if not (only_lasting and (fault.get("times") or fault.get("for_ms")))]
-        return {name for fault in faults if fault["active"] for name in self._regions_by_fault.get(fault["id"], ())}
+        return {frozenset(self._regions_by_fault.get(fault["id"], ())) for fault in faults if fault["active"]}
+
+    def regions_under_fault(self, only_lasting: bool = False) -> set[str]:
+        return set().union(*self.targets_in_force(only_lasting))
 
     def begin_fault_period(self) -> None:
         """Counts in call ids, because the test may have frozen this process's clock."""
@@ -289,7 +296,7 @@ class Cluster:
         """Returns to the snapshot. Later keys, faults and time are discarded."""
         self.control("POST", "/v1/reset")
         self._may_lack_regions = True
-        self.faulted_regions.clear()
+        self.fault_targets.clear()
         self.fault_periods.clear()
         self.allowed_unused_regions.clear()
         self._regions_by_fault.clear()
@@ -323,7 +330,7 @@ class Cluster:
         is_fault = arguments[0] == "local" and "id" in answer and "seed" in answer
         if is_fault:
             self._regions_by_fault[answer["id"]] = regions_named(*arguments)
-            self.faulted_regions |= regions_named(*arguments)
+            self.fault_targets.add(frozenset(regions_named(*arguments)))
             # Ids start again after a reset.
             del self.helper_matches[answer["id"]]
             self.unchecked_faults += [answer["id"]] if arguments[1] == "fail-calls" else []

@@ -14,9 +14,10 @@ from typing import NamedTuple
 
 from pytest_meridian.cluster import Cluster
 from pytest_meridian.profiles import Profiles
-from pytest_meridian.redirect import REGION_VARIABLES, TEST_FILE, ImplicitRegion, LiteralRegion, PluginRegion
+from pytest_meridian.redirect import REGION_VARIABLES, ImplicitRegion, LiteralRegion, PluginRegion
 
 SDK_PACKAGES = ("botocore", "aiobotocore", "pytest_meridian")
+TEST_FUNCTION, CHILD = "a test function", "a child process"
 
 
 class RegionSource(enum.Enum):
@@ -27,15 +28,6 @@ class RegionSource(enum.Enum):
     UNKNOWN = enum.auto()
 
 
-class Sender(enum.Enum):
-    """The code that has called the SDK."""
-
-    TEST_FUNCTION = enum.auto()
-    TEST_FILE = enum.auto()
-    OTHER_FILE = enum.auto()
-    CHILD = enum.auto()
-
-
 class ProgramRequest(NamedTuple):
     """A KMS request after the test's first fault, from a client that is not the plugin's."""
 
@@ -43,7 +35,8 @@ class ProgramRequest(NamedTuple):
     source: RegionSource
     #: Whether a fault of that Region was in force.
     is_under_fault: bool
-    sender: Sender
+    #: The file that has called the SDK, `TEST_FUNCTION` or `CHILD`.
+    sender: str
 
 
 def missed_faults(
@@ -59,7 +52,7 @@ def missed_faults(
 
     def is_failover(target: str, request: ProgramRequest) -> bool:
         # A test may call the Region itself, only to see that it is down.
-        own = (other for other in requests if request.sender in (other.sender, Sender.TEST_FUNCTION))
+        own = (other for other in requests if request.sender in (other.sender, TEST_FUNCTION))
         sources = {other.source for other in own if other.region == target and other.is_under_fault}
         # Two clients without a Region disagree only because the plugin has replaced the default.
         return RegionSource.UNKNOWN in sources if request.source is RegionSource.DEFAULT else bool(sources)
@@ -114,16 +107,17 @@ class DefaultRegion:
         default = cluster.variables["AWS_REGION"]
         defaults = {default, *self._displaced_regions, *self._profiles.regions(self._displaced_profiles)}
         chosen = (self._variable_regions | _variable_regions()) - {default}
-        faulted = cluster.faulted_regions
-        if faulted.isdisjoint(defaults | chosen):
+        if cluster.faulted_regions.isdisjoint(defaults | chosen):
             return []
         requests = self._requests | self._requests_of_children(cluster)
+        # One by one, or a mild fault in one default Region would hide that the program has missed another.
+        missed = {it for one in cluster.fault_targets for it in missed_faults(set(one), defaults, chosen, requests)}
         return [
             f"the test has a fault in {target}, but its program has called {region}, which it may have taken for the"
             " default Region, so the fault may have tested nothing. Set AWS_DEFAULT_REGION to the program's Region"
             " before pytest starts, and put that Region first in `meridian_regions`. If the program need not call"
             f' {target}, add `kms_chaos.allow_unused("{target}")` to the test.'
-            for target, region in sorted(missed_faults(faulted, defaults, chosen, requests))
+            for target, region in sorted(missed)
             if target not in cluster.allowed_unused_regions
         ]
 
@@ -139,7 +133,7 @@ class DefaultRegion:
         # The gateway may have judged a request of this process the other way.
         disputed = self.sent - seen
         return {
-            ProgramRequest(region, RegionSource.UNKNOWN, is_under_fault, Sender.CHILD)
+            ProgramRequest(region, RegionSource.UNKNOWN, is_under_fault, CHILD)
             for (region, is_under_fault), count in (seen - self.sent).items()
             if count > disputed[region, not is_under_fault]
         }
@@ -149,13 +143,11 @@ def _variable_regions() -> set[str]:
     return {os.environ[name].strip().lower() for name in REGION_VARIABLES if name in os.environ}
 
 
-def _sender() -> Sender:
+def _sender() -> str:
     frames = (frame for frame, _ in traceback.walk_stack(sys._getframe()))
     callers = (it.f_code for it in frames if it.f_globals.get("__name__", "").partition(".")[0] not in SDK_PACKAGES)
     caller = next(callers)
-    if caller.co_name.startswith("test"):
-        return Sender.TEST_FUNCTION
-    return Sender.TEST_FILE if TEST_FILE.fullmatch(os.path.basename(caller.co_filename)) else Sender.OTHER_FILE
+    return TEST_FUNCTION if caller.co_name.startswith("test") else caller.co_filename
 
 
 def _source(region: str) -> RegionSource:

@@ -120,8 +120,8 @@ class Scope:
             self._default_region.note_displaced()
         for cluster in self.clusters:
             # Those of a wider fixture count among the test's.
-            if regions := cluster.regions_under_fault():
-                cluster.faulted_regions |= regions
+            if any(targets := cluster.targets_in_force()):
+                cluster.fault_targets |= targets
                 cluster.begin_fault_period()
         self._profiles.add_files(except_those_of=self.environment)
         for name in REGION_VARIABLES:
@@ -230,7 +230,7 @@ class Scope:
         self._default_region.forget()
         for cluster in self.clusters:
             cluster.unchecked_faults.clear()
-            cluster.faulted_regions.clear()
+            cluster.fault_targets.clear()
             cluster.fault_periods.clear()
             cluster.allowed_unused_regions.clear()
 
