@@ -34,12 +34,13 @@ pub use search::{
     Answer, CopiedLog, Coverage, Event as FoundEvent, Events, Filter, Holdings, Page, Position,
     Question, Requests, Search, Term, TermKind, Use, Uses, unanswered_logs,
 };
+pub use store::compare::Comparison;
 pub use store::full_file::{FullFile, Lines, MOST_FILE_BYTES};
 pub use store::gap::Gap;
 pub use store::record_tree::Growth;
 pub use store::scrub::Scrub;
 pub use store::slice::{checksum_slice, compress_slice, decompress_slice};
-pub use store::verify::{Problem, Verdict, verify};
+pub use store::verify::{Problem, Verdict};
 pub use witness::copies::{Copies, CopyError, Part};
 pub use witness::memory::{Memory, MemoryError};
 pub use witness::read_back::{LogText, RememberedLog, find_record, logs_in};

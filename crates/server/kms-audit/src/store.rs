@@ -1,5 +1,6 @@
 //! The files of an audit log: their names, formats, compression and integrity checks.
 
+pub(crate) mod compare;
 pub(crate) mod compressed;
 pub(crate) mod disk;
 pub(crate) mod full_file;

@@ -145,9 +145,15 @@ impl Memories {
             .filter(move |name| has_id(name))
     }
 
+    /// Says whose stored hashes an error is about.
+    pub(super) fn unreadable(name: &LogName) -> impl Fn(io::Error) -> Failure {
+        let directory = Path::new("remembered").join(name.to_string());
+        move |source| unreadable(&directory)(source)
+    }
+
     /// As it is remembered by who remembers most.
     pub(super) fn read(&self, name: &LogName) -> Result<Option<RememberedLog>, Failure> {
-        let end = |log: &RememberedLog| log.first + log.leaves.len() as u64;
+        let end = |log: &RememberedLog| log.records.end;
         let mut best = None;
         for directory in self.0.get(name).into_iter().flatten() {
             let known = RememberedLog::read(directory).map_err(unreadable(directory))?;

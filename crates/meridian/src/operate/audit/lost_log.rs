@@ -1,7 +1,9 @@
 //! Which missing records of an imported log are accounted for.
 
+use hex::FromHex;
 use kms_audit::{LogEnd, LostLogChange, Problem, RememberedLog, Verdict};
 use serde::Serialize;
+use std::io;
 
 /// The newest records of a lost node, which never reached the backups.
 #[derive(Serialize)]
@@ -18,13 +20,17 @@ pub(super) fn excuse(
     remembered: &RememberedLog,
     last_found: Option<&[u8; 32]>,
     changes: &[LostLogChange],
-) -> LostTail {
-    let remembered_until = remembered.first + remembered.leaves.len() as u64;
-    let is_end = |end: &LogEnd, leaf: &[u8; 32]| hex::encode(leaf) == end.last_record;
+) -> io::Result<LostTail> {
+    let remembered_until = remembered.records.end;
+    let hash = |end: &LogEnd| <[u8; 32]>::from_hex(&end.last_record).ok();
+    let ends = changes.iter();
+    let ends =
+        ends.filter_map(|(LostLogChange::Imported(end) | LostLogChange::Deleted(end))| hash(end));
+    let numbers = remembered.numbers(ends)?;
     // A record without a stored hash is newer than all others.
     let position = |end: &LogEnd| {
-        let at = remembered.leaves.iter().rposition(|leaf| is_end(end, leaf));
-        at.map_or(u64::MAX, |at| remembered.first + at as u64 + 1)
+        let number = hash(end).and_then(|hash| numbers.get(&hash));
+        number.map_or(u64::MAX, |number| number + 1)
     };
     let mut deleted_until = 0;
     let mut imported_until = 0;
@@ -45,13 +51,13 @@ pub(super) fn excuse(
     verdict.problems.retain(|problem| !is_excused(problem));
     let has_end = imported
         .zip(last_found)
-        .is_some_and(|(end, leaf)| is_end(end, leaf));
+        .is_some_and(|(end, leaf)| hash(end) == Some(*leaf));
     if imported_until == u64::MAX && !kept.is_empty() && !has_end {
         let record = remembered_until + verdict.not_covered;
         verdict.problems.push(Problem::Dropped { record });
     }
-    LostTail {
+    Ok(LostTail {
         records: remembered_until.saturating_sub(imported_until),
         after: imported.and_then(|end| end.last_event_time.clone()),
-    }
+    })
 }

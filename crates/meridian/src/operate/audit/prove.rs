@@ -85,7 +85,9 @@ fn find_in(
         return Ok(None);
     };
     for name in memories.names_of(log) {
-        if let Some(proof) = memories.read(name)?.and_then(|known| known.prove(&record)) {
+        if let Some(known) = memories.read(name)?
+            && let Some(proof) = known.prove(&record).map_err(Memories::unreadable(name))?
+        {
             return Ok(Some((record, proof)));
         }
     }

@@ -2,10 +2,10 @@
 //! files alone, so that it can run where nobody of the deployment gets.
 
 use clap::Args;
-use kms_audit::{LogText, LostLogChange, Problem, RememberedLog, Verdict, verify};
+use kms_audit::{LogText, LostLogChange, Problem, Verdict};
 use kms_os::{say, verdict::Checks};
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, path::PathBuf, thread, time::Duration};
+use std::{collections::BTreeMap, ops::Range, path::PathBuf, thread, time::Duration};
 
 use super::{
     escape_text,
@@ -62,7 +62,9 @@ struct Judged {
     directory: PathBuf,
     text: LogText,
     deleted_until: u64,
-    remembered: RememberedLog,
+    /// The records that have stored hashes.
+    covered: Range<u64>,
+    lost_log_changes: Vec<LostLogChange>,
     verdict: Verdict,
     signers: Option<Signers>,
     /// Present for an imported log.
@@ -80,7 +82,7 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
         let earlier = std::mem::replace(&mut report, Report::of(args)?);
         is_behind = earlier.judged.iter().any(|before| {
             let mut logs = report.judged.iter();
-            logs.any(|log| log.name == before.name && log.covered_until() < before.end())
+            logs.any(|log| log.name == before.name && log.covered.end < before.end())
         });
     }
     say::answer(args.json, &report.as_json(), || report.print());
@@ -112,13 +114,8 @@ pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
 }
 
 impl Judged {
-    /// The number of the first record that has no stored hash.
-    fn covered_until(&self) -> u64 {
-        self.remembered.first + self.remembered.leaves.len() as u64
-    }
-
     fn end(&self) -> u64 {
-        self.covered_until() + self.verdict.not_covered
+        self.covered.end + self.verdict.not_covered
     }
 }
 
@@ -129,13 +126,12 @@ impl Report {
         let memories = args.logs.memories()?;
         let mut report = Self::default();
         for log in args.logs.logs()? {
-            match judge(&log, &memories, keys.as_ref())? {
+            match judge(&log, &memories, keys.as_ref(), &[])? {
                 Some(judged) => report.judged.push(judged),
                 None => {
-                    let text = LogText::read(&log.directory, log.node);
-                    let text = text.map_err(unreadable(&log.directory))?;
-                    report.has_unchecked_records |=
-                        !text.leaves.is_empty() || !text.unreadable.is_empty();
+                    let text = LogText::read(&log.directory, log.node, |_| ());
+                    let (text, ()) = text.map_err(unreadable(&log.directory))?;
+                    report.has_unchecked_records |= text.lines > 0 || !text.unreadable.is_empty();
                     report.not_remembered.push(log.directory);
                 }
             }
@@ -164,7 +160,7 @@ impl Report {
     fn judge_imports(&mut self, memories: &Memories, keys: Option<&Keys>) -> Result<(), Failure> {
         let mut imports: BTreeMap<LogName, (Log, Vec<LostLogChange>)> = BTreeMap::new();
         for own in &self.judged {
-            for change in own.text.lost_log_changes(&own.remembered) {
+            for change in own.lost_log_changes.iter().cloned() {
                 let (LostLogChange::Imported(end) | LostLogChange::Deleted(end)) = &change;
                 let copies = own.directory.with_file_name("audit-copies");
                 let copy = Log {
@@ -189,17 +185,17 @@ impl Report {
                 .any(|it| matches!(it, LostLogChange::Imported(_)))
         });
         for (name, (copy, changes)) in &imports {
-            if self.judged.iter().all(|log| log.name != *name) {
-                self.judged.extend(judge(copy, memories, keys)?);
+            // One that `--log` names has been judged without its import.
+            let mut named = Vec::new();
+            for log in self.judged.extract_if(.., |log| log.name == *name) {
+                named.push(Log {
+                    directory: log.directory,
+                    node: copy.node,
+                    id: copy.id.clone(),
+                });
             }
-            for log in self.judged.iter_mut().filter(|log| log.name == *name) {
-                let last = log.text.leaves.last();
-                log.lost_tail = Some(lost_log::excuse(
-                    &mut log.verdict,
-                    &log.remembered,
-                    last,
-                    changes,
-                ));
+            for log in named.iter().chain(named.is_empty().then_some(copy)) {
+                self.judged.extend(judge(log, memories, keys, changes)?);
             }
         }
         Ok(())
@@ -241,44 +237,51 @@ impl Report {
     }
 }
 
-/// None if nobody remembers it.
-fn judge(log: &Log, memories: &Memories, keys: Option<&Keys>) -> Result<Option<Judged>, Failure> {
+/// None if nobody remembers it. `imports` are the changes that other logs record about this one.
+fn judge(
+    log: &Log,
+    memories: &Memories,
+    keys: Option<&Keys>,
+    imports: &[LostLogChange],
+) -> Result<Option<Judged>, Failure> {
     for name in memories.names_of(log) {
         // Before the records, so that all that is remembered was written when they are read.
         let Some(remembered) = memories.read(name)? else {
             continue;
         };
+        let failed = Memories::unreadable(name);
         // Retention deletes the directory of an imported log with its last file.
-        let text = match log.directory.exists() {
-            true => LogText::read(&log.directory, log.node).map_err(unreadable(&log.directory))?,
-            false => LogText::default(),
+        let (text, comparison) = match log.directory.exists() {
+            true => LogText::read(&log.directory, log.node, |found| remembered.compare(found))
+                .map_err(unreadable(&log.directory))?,
+            false => (LogText::default(), remembered.compare(std::iter::empty())),
         };
-        let mut deleted_until = text.deleted_until(&remembered);
+        let comparison = comparison.map_err(&failed)?;
+        let mut deleted_until = text.deleted_until(&remembered).map_err(&failed)?;
         // The node may have deleted a file just now.
         if deleted_until < text.said_deleted_until() {
             thread::sleep(UNTIL_REMEMBERED);
-            let later = memories.read(name)?;
-            deleted_until = later.map_or(deleted_until, |later| text.deleted_until(&later));
+            if let Some(later) = memories.read(name)? {
+                deleted_until = text.deleted_until(&later).map_err(&failed)?;
+            }
         }
-        let verdict = verify(
-            &text.leaves,
-            &remembered.leaves,
-            remembered.first,
-            deleted_until,
-        );
+        let mut verdict = comparison.verdict(remembered.records.start, deleted_until);
         // Every record has random ids: one that is remembered tells whose the files are.
         if log.id.is_none() && verdict.genuine == 0 {
             continue;
         }
         let signers = keys.map(|keys| keys.signers(&remembered.checkpoint));
+        let lost_tail = (!imports.is_empty())
+            .then(|| lost_log::excuse(&mut verdict, &remembered, text.last.as_ref(), imports));
         return Ok(Some(Judged {
             name: name.clone(),
             signers: signers.transpose()?,
-            lost_tail: None,
+            lost_tail: lost_tail.transpose().map_err(&failed)?,
             directory: log.directory.clone(),
+            lost_log_changes: text.lost_log_changes(&comparison),
             text,
             deleted_until,
-            remembered,
+            covered: remembered.records,
             verdict,
         }));
     }
@@ -288,7 +291,7 @@ fn judge(log: &Log, memories: &Memories, keys: Option<&Keys>) -> Result<Option<J
 fn print(log: &Judged) {
     let Judged {
         name,
-        remembered,
+        covered,
         verdict,
         signers,
         text,
@@ -302,7 +305,7 @@ fn print(log: &Judged) {
         ..
     } = verdict;
     let name = name.writer();
-    let all = remembered.leaves.len();
+    let all = covered.end - covered.start;
     say!(
         "{name}: {genuine} of {all} records match their stored hashes; {not_covered} newer ones \
          are not covered yet"
@@ -312,7 +315,7 @@ fn print(log: &Judged) {
         after,
     }) = &log.lost_tail
     {
-        let end = remembered.first + all as u64;
+        let end = covered.end;
         let after = escape_text(after.as_deref().unwrap_or_default());
         say!(
             "  records {} to {}, after {after}, were lost with the node",
@@ -323,7 +326,7 @@ fn print(log: &Judged) {
     if *forgotten > 0 {
         say!("  {forgotten} older ones no longer have stored hashes, and were not checked");
     }
-    if *deleted_until > remembered.first {
+    if *deleted_until > covered.start {
         say!("  the log says that the node has deleted the records before {deleted_until}");
     }
     if *deleted_until < text.said_deleted_until() {

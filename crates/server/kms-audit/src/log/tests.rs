@@ -270,12 +270,14 @@ fn who_reads_while_files_are_rotated_finds_each_record_once() {
         let writer = scope.spawn(write);
         while !writer.is_finished() {
             let before = log.stats().records;
-            let text = crate::LogText::read(directory.path(), 1).unwrap();
+            let read = crate::LogText::read(directory.path(), 1, |leaves| {
+                leaves.collect::<std::collections::HashSet<_>>()
+            });
+            let (text, different) = read.unwrap();
             let found = search.uses(&crate::Filter::default()).unwrap();
-            let different: std::collections::HashSet<_> = text.leaves.iter().collect();
-            assert_eq!(different.len(), text.leaves.len());
+            assert_eq!(different.len(), text.lines);
             assert_eq!(text.unreadable, [""; 0]);
-            for read in [text.leaves.len() as u64, found.coverage.records] {
+            for read in [text.lines as u64, found.coverage.records] {
                 assert!((before..=log.stats().records + 1).contains(&read));
             }
         }

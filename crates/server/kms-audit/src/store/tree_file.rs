@@ -10,7 +10,7 @@
 use kms_tlog::{Frontier, Hash};
 use std::{
     fs::File,
-    io::{self, BufReader, Read},
+    io::{self, Read, Seek},
     ops::Range,
     path::Path,
 };
@@ -45,17 +45,20 @@ impl TreePart {
 
     /// What is there in whole hashes; a torn one at the end was never answered for.
     pub(crate) fn read(path: &Path) -> io::Result<Self> {
-        let mut file = BufReader::new(File::open(path)?);
+        Self::read_file(&File::open(path)?)
+    }
+
+    pub(crate) fn read_file(mut file: &File) -> io::Result<Self> {
+        file.rewind()?;
         let size = read_size(&mut file)?;
-        let mut bytes = Vec::new();
-        file.read_to_end(&mut bytes)?;
-        let (hashes, _) = bytes.as_chunks();
-        let peaks = usize::try_from(size.count_ones()).unwrap_or(usize::MAX);
-        let before = hashes.get(..peaks).map(<[Hash]>::to_vec);
-        let before = before.and_then(|peaks| Frontier::new(size, peaks));
+        let bytes = file.metadata()?.len().saturating_sub(HEAD_BYTES);
+        let mut leaves = vec![Hash::default(); bytes as usize / size_of::<Hash>()];
+        file.read_exact(leaves.as_flattened_mut())?;
+        let peaks = leaves.drain(..leaves.len().min(size.count_ones() as usize));
+        let before = Frontier::new(size, peaks.collect());
         Ok(Self {
             before: before.ok_or(io::ErrorKind::InvalidData)?,
-            leaves: hashes.get(peaks..).unwrap_or_default().to_vec(),
+            leaves,
         })
     }
 

@@ -4,8 +4,9 @@
 //! Nothing beside the records is believed: neither their places nor the tree that lies beside them.
 
 use kms_tlog::Hash;
-use smallvec::SmallVec;
 use std::collections::{HashMap, HashSet};
+
+use super::compare::Comparison;
 
 /// What became of one record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,97 +50,57 @@ pub struct Verdict {
     pub problems: Vec<Problem>,
 }
 
-/// A text that was read, and which record it is.
-struct Known {
-    found: usize,
-    /// Its place among those that are remembered.
-    place: usize,
-}
-
-/// `found` has a hash for each record that was read, in this order; `remembered` those of the log
-/// from its record `first` on. The oldest may be missing, as far as the node says that it has
-/// deleted them: `deleted_until`. One that is missing behind a record that is there did not go by
-/// its age.
-pub fn verify(found: &[Hash], remembered: &[Hash], first: u64, deleted_until: u64) -> Verdict {
-    // So many may stand before what is remembered.
-    let older = usize::try_from(first.saturating_sub(deleted_until)).unwrap_or(usize::MAX);
-    let announced = usize::try_from(deleted_until.saturating_sub(first)).unwrap_or(usize::MAX);
-    let deleted = count_deleted(found, remembered, announced);
-    let (_, remembered) = remembered.split_at(deleted);
-    let first = first + deleted as u64;
-    let known = known_among(found, remembered);
-    let seen: HashSet<usize> = known.iter().map(|known| known.place).collect();
-    let in_order = longest_rise(&known);
-    let record = |place: usize| first + place as u64;
-    let moved = known
-        .iter()
-        .enumerate()
-        .filter(|(at, _)| !in_order.contains(at));
-    let mut problems: Vec<Problem> = moved
-        .map(|(_, known)| Problem::Moved {
-            record: record(known.place),
-            found: known.found,
-        })
-        .collect();
-    // Between two records that stand in their order: what is missing, and what nobody remembers.
-    let is_known: HashSet<usize> = known.iter().map(|known| known.found).collect();
-    let fixed = known
-        .iter()
-        .enumerate()
-        .filter(|(at, _)| in_order.contains(at));
-    // Unknown texts before all others, but for those in the places of records that are gone.
-    let oldest = known.first();
-    let forgotten = oldest.map_or(0, |known| {
-        known.found.saturating_sub(known.place).min(older)
-    });
-    let mut next = (0, forgotten);
-    for (_, known) in fixed {
-        let gone = (next.0..known.place).filter(|place| !seen.contains(place));
-        let unknown = (next.1..known.found).filter(|found| !is_known.contains(found));
-        problems.extend(pair(gone.map(record), unknown));
-        next = (known.place + 1, known.found + 1);
-    }
-    let gone = (next.0..remembered.len()).filter(|place| !seen.contains(place));
-    let gone: Vec<u64> = gone.map(record).collect();
-    let unknown = (next.1..found.len()).filter(|found| !is_known.contains(found));
-    let unknown: Vec<usize> = unknown.collect();
-    // Behind the last that is remembered: as many as are gone stand in their places.
-    let (replacing, newer) = unknown.split_at(gone.len().min(unknown.len()));
-    problems.extend(pair(gone.into_iter(), replacing.iter().copied()));
-    problems.sort_by_key(|problem| place_of(problem, found.len()));
-    Verdict {
-        genuine: in_order.len() as u64,
-        not_covered: newer.len() as u64,
-        forgotten: forgotten as u64,
-        problems,
-    }
-}
-
-/// How many of the oldest are gone, of as many as the node has announced.
-fn count_deleted(found: &[Hash], remembered: &[Hash], announced: usize) -> usize {
-    let (old, kept) = remembered.split_at(announced.min(remembered.len()));
-    // A text that a later record has as well does not show that the older one is there.
-    let mut spare: HashMap<&Hash, i64> = old.iter().map(|hash| (hash, 0)).collect();
-    for (hashes, each) in [(found, 1), (kept, -1)] {
-        for hash in hashes {
-            spare.entry(hash).and_modify(|count| *count += each);
+impl Comparison {
+    /// The stored hashes begin with the log's record `first`. The oldest records may be missing, as
+    /// far as the node says that it has deleted them: `deleted_until`. One that is missing behind a
+    /// record that is there did not go by its age.
+    pub fn verdict(&self, first: u64, deleted_until: u64) -> Verdict {
+        let record = |place: usize| first + place as u64;
+        let moved = self.moved();
+        let (moved_lines, moved_places): (HashSet<_>, HashSet<_>) = moved.iter().copied().unzip();
+        let mut verdict = Verdict {
+            genuine: self.matched,
+            ..Verdict::default()
+        };
+        let moved = moved.into_iter().map(|(found, place)| Problem::Moved {
+            record: record(place),
+            found,
+        });
+        verdict.problems.extend(moved);
+        for (index, gap) in self.gaps.iter().enumerate() {
+            let places = gap.stored.positions.clone();
+            let gone = places.filter(|it| !moved_places.contains(it)).map(record);
+            let gone = gone.filter(|record| index > 0 || *record >= deleted_until);
+            let lines = gap.found.positions.clone();
+            let unknown = lines.filter(|it| !moved_lines.contains(it));
+            // Unknown texts first take the places of the records that are gone.
+            let surplus = unknown.clone().count().saturating_sub(gone.clone().count());
+            let (skipped, judged) = if index + 1 == self.gaps.len() {
+                verdict.not_covered = surplus as u64;
+                (0, gone.clone().count())
+            } else if index == 0 {
+                verdict.forgotten = first.saturating_sub(deleted_until).min(surplus as u64);
+                (verdict.forgotten as usize, usize::MAX)
+            } else {
+                (0, usize::MAX)
+            };
+            let unknown = unknown.skip(skipped).take(judged);
+            verdict.problems.extend(pair(gone, unknown));
         }
+        verdict.problems.sort_by_key(place_of);
+        verdict
     }
-    let is_gone = |hash: &&Hash| spare.get(hash).is_none_or(|count| *count <= 0);
-    old.iter().take_while(is_gone).count()
-}
 
-/// Records with the same text are taken in their order. One more of them is no record of its own.
-fn known_among(found: &[Hash], remembered: &[Hash]) -> Vec<Known> {
-    let mut places: HashMap<&Hash, SmallVec<usize, 2>> = HashMap::new();
-    for (place, hash) in remembered.iter().enumerate().rev() {
-        places.entry(hash).or_default().push(place);
+    /// Pairs the lines and the stored hashes that are equal, but not in the same order.
+    fn moved(&self) -> Vec<(usize, usize)> {
+        let mut places: HashMap<&Hash, Vec<usize>> = HashMap::new();
+        for (place, hash) in self.gaps.iter().flat_map(|gap| &gap.stored.hashes).rev() {
+            places.entry(hash).or_default().push(*place);
+        }
+        let lines = self.gaps.iter().flat_map(|gap| &gap.found.hashes);
+        let pairs = lines.filter_map(|(found, hash)| Some((*found, places.get_mut(hash)?.pop()?)));
+        pairs.collect()
     }
-    let known = found.iter().enumerate().filter_map(|(found, hash)| {
-        let place = places.get_mut(hash)?.pop()?;
-        Some(Known { found, place })
-    });
-    known.collect()
 }
 
 /// A text in the place of a record is that record, changed.
@@ -158,40 +119,12 @@ fn pair(
     }
 }
 
-fn place_of(problem: &Problem, last: usize) -> (u64, usize) {
+fn place_of(problem: &Problem) -> (u64, usize) {
     match *problem {
         Problem::Changed { record, found } | Problem::Moved { record, found } => (record, found),
-        Problem::Dropped { record } => (record, last),
+        Problem::Dropped { record } => (record, usize::MAX),
         Problem::Added { found } => (u64::MAX, found),
     }
-}
-
-/// Which of them stand in their order, as many as can: the others were moved. By patience sorting
-/// [FREDMAN1975].
-fn longest_rise(known: &[Known]) -> HashSet<usize> {
-    // The last of the best rise of each length, and for each the one before it.
-    let mut ends: Vec<usize> = Vec::new();
-    let mut before: Vec<Option<usize>> = Vec::with_capacity(known.len());
-    let place = |at: usize| known.get(at).map(|known| known.place);
-    for (at, known) in known.iter().enumerate() {
-        let length = ends.partition_point(|end| place(*end) < Some(known.place));
-        before.push(
-            length
-                .checked_sub(1)
-                .and_then(|shorter| ends.get(shorter).copied()),
-        );
-        match ends.get_mut(length) {
-            Some(end) => *end = at,
-            None => ends.push(at),
-        }
-    }
-    let mut rise = HashSet::with_capacity(ends.len());
-    let mut next = ends.last().copied();
-    while let Some(at) = next {
-        rise.insert(at);
-        next = before.get(at).copied().flatten();
-    }
-    rise
 }
 
 #[cfg(test)]
@@ -201,6 +134,61 @@ mod tests {
 
     fn log(text: &str) -> Vec<Hash> {
         text.bytes().map(|byte| leaf(&[byte])).collect()
+    }
+
+    fn compare(found: &[Hash], stored: &[Hash], first: u64) -> Comparison {
+        let stored = stored.iter().copied();
+        Comparison::new(found.iter().copied(), stored.clone(), stored, first, 8)
+    }
+
+    fn verify(found: &[Hash], stored: &[Hash], first: u64, deleted_until: u64) -> Verdict {
+        compare(found, stored, first).verdict(first, deleted_until)
+    }
+
+    /// Every fifth record has the text of the one before it.
+    #[test]
+    fn an_intact_log_passes_in_bounded_memory_wherever_each_side_begins_and_ends() {
+        let text = |n: u32| if n % 5 == 1 { n - 1 } else { n };
+        let all = Vec::from_iter((0..900).map(|n| leaf(&text(n).to_be_bytes())));
+        let starts = || (0..24).chain(395..407);
+        for (deleted, first) in starts().flat_map(|one| starts().map(move |other| (one, other))) {
+            for covered in [500, 501, 502, 900] {
+                let comparison = compare(&all[deleted..], &all[first..covered], first as u64);
+                let expected = Verdict {
+                    genuine: (covered - deleted.max(first)) as u64,
+                    not_covered: (all.len() - covered) as u64,
+                    forgotten: first.saturating_sub(deleted) as u64,
+                    problems: Vec::new(),
+                };
+                assert_eq!(comparison.verdict(first as u64, deleted as u64), expected);
+                let gaps = comparison.gaps.iter();
+                let kept = gaps.map(|gap| gap.found.hashes.len() + gap.stored.hashes.len());
+                assert!(kept.sum::<usize>() < 64, "{deleted} {first} {covered}");
+                let newest = covered - deleted - 1;
+                assert!(comparison.is_matched(newest));
+                assert!(covered == all.len() || !comparison.is_matched(newest + 1));
+            }
+        }
+    }
+
+    #[test]
+    fn a_long_difference_is_named_record_by_record() {
+        let all = Vec::from_iter((0..900_u32).map(|n| leaf(&n.to_be_bytes())));
+        let other = Vec::from_iter((0..100_u8).map(|n| leaf(&[n])));
+        for start in [0, 3, 400, 800] {
+            let before = &all[..start];
+            let after = &all[start + 100..];
+            let problems = |found: &[&[Hash]]| verify(&found.concat(), &all, 0, 0).problems;
+            let each = |name: fn(u64, usize) -> Problem| {
+                Vec::from_iter((start..start + 100).map(|at| name(at as u64, at)))
+            };
+            let dropped = each(|record, _| Problem::Dropped { record });
+            assert_eq!(problems(&[before, after]), dropped);
+            let changed = each(|record, found| Problem::Changed { record, found });
+            assert_eq!(problems(&[before, &other, after]), changed);
+            let added = each(|_, found| Problem::Added { found });
+            assert_eq!(problems(&[before, &other, &all[start..]]), added);
+        }
     }
 
     #[test]
@@ -285,10 +273,9 @@ mod tests {
         assert_eq!(judge("bd", 4), []);
         assert_eq!(judge("abbcd", 0), [Problem::Dropped { record: 4 }]);
         assert_eq!(judge("abbcbbd", 0), [Problem::Added { found: 5 }]);
-        // Which of them went cannot be told, and the last is named.
-        for (found, deleted_until) in [("abcbd", 0), ("bcbd", 1)] {
-            assert!(judge(found, deleted_until).contains(&Problem::Dropped { record: 4 }));
-        }
+        // Of two neighbours, either may have gone.
+        assert_eq!(judge("abcbd", 0), [Problem::Dropped { record: 2 }]);
+        assert_eq!(judge("bcbd", 1), [Problem::Dropped { record: 1 }]);
     }
 
     #[test]

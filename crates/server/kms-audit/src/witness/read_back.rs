@@ -4,8 +4,11 @@
 use kms_tlog::{Checkpoint, Frontier, Hash, Note, Proof, Tree, leaf};
 use kms_types::NodeId;
 use std::{
-    collections::{BTreeMap, HashMap},
-    fs, io,
+    cell::Cell,
+    collections::{BTreeMap, HashMap, HashSet},
+    fs::{self, File},
+    io,
+    ops::Range,
     path::{Path, PathBuf},
 };
 
@@ -15,6 +18,7 @@ use crate::{
         import::{LostLogChange, lost_log_change},
     },
     store::{
+        compare::{Comparison, START_WINDOW},
         full_file::{check_unambiguous, stored_path},
         listing::{Listed, files_of_records, if_there, snapshot},
         tree_file::TreePart,
@@ -28,108 +32,128 @@ const MOST_READINGS: usize = 5;
 /// The records of a log as they lie there now.
 #[derive(Debug, Clone, Default)]
 pub struct LogText {
-    /// A hash for each line of each file, the oldest first.
-    pub leaves: Vec<Hash>,
+    /// How many lines all files have.
+    pub lines: usize,
+    /// The hash of the newest.
+    pub last: Option<Hash>,
     /// The files, and which line of all is their first.
     files: Vec<(PathBuf, usize)>,
-    /// The hash of each record of a deletion, and up to which record it goes.
-    deletions: HashMap<Hash, u64>,
-    /// The hash of each record about a lost log, and what it says.
-    lost_log_changes: HashMap<Hash, LostLogChange>,
+    /// The line and the hash of each record of a deletion, and up to which record it goes.
+    deletions: Vec<(usize, Hash, u64)>,
+    /// The line of each record about a lost log, and what it says.
+    lost_log_changes: Vec<(usize, LostLogChange)>,
     /// What is wrong with files as a whole. The others are read all the same.
     pub unreadable: Vec<String>,
     /// One was gone when it was its turn.
     lacks_file: bool,
 }
 
-/// What somebody remembers of a log.
-#[derive(Debug, Clone)]
+/// What somebody remembers of a log. It reads the hashes a file at a time.
+#[derive(Debug)]
 pub struct RememberedLog {
-    /// Which record is the first that is remembered, from 0.
-    pub first: u64,
-    /// The records from there on.
-    pub leaves: Vec<Hash>,
+    /// Which records are remembered, from 0.
+    pub records: Range<u64>,
+    /// The oldest first.
+    parts: Vec<VerifiedPart>,
     /// The tree before them.
     before: Frontier,
     /// How far the log had come, signed by it and by who remembers it.
     pub checkpoint: Note,
 }
 
+#[derive(Debug)]
+struct VerifiedPart {
+    /// Kept open, because its node may delete it.
+    file: File,
+    count: usize,
+    /// Of the hashes that matched the checkpoint, so that no later read yields others.
+    digest: Hash,
+}
+
 impl LogText {
-    /// Reads all files of a node's log, also while the node runs.
-    pub fn read(directory: &Path, node: NodeId) -> io::Result<Self> {
+    /// Reads all files of a node's log, also while the node runs. `consume` gets the hash of each
+    /// line, the oldest first, and is called again if the node deletes a file meanwhile.
+    pub fn read<T>(
+        directory: &Path,
+        node: NodeId,
+        consume: impl Fn(&mut dyn Iterator<Item = Hash>) -> T,
+    ) -> io::Result<(Self, T)> {
+        let read_once = || {
+            let mut text = Self::default();
+            let files = snapshot(directory)?.into_iter();
+            let mut leaves = files.flat_map(|file| text.read_file(file, node));
+            let result = consume(&mut leaves);
+            leaves.for_each(drop);
+            io::Result::Ok((text, result))
+        };
         for _ in 1..MOST_READINGS {
-            let text = Self::read_once(directory, node)?;
+            let read = read_once()?;
             // The record of a deletion may be in a later file than those that were read.
-            if !text.lacks_file {
-                return Ok(text);
+            if !read.0.lacks_file {
+                return Ok(read);
             }
         }
-        Self::read_once(directory, node)
+        read_once()
     }
 
-    fn read_once(directory: &Path, node: NodeId) -> io::Result<Self> {
-        let mut text = Self::default();
-        for file in snapshot(directory)? {
-            let path = file.path.clone();
-            let Some(of) = node_of(&path) else {
-                let path = stored_path(&path);
-                let why = format!(
-                    "`{}` does not belong to any node, but audit queries read it",
-                    path.display()
-                );
-                text.unreadable.push(why);
-                continue;
-            };
-            if of == node
-                && let Err(error) = text.read_file(file).and(check_unambiguous(&path))
-            {
-                text.lacks_file |= error.kind() == io::ErrorKind::NotFound;
-                text.unreadable.push(error.to_string());
+    fn read_file(&mut self, file: Listed, node: NodeId) -> Vec<Hash> {
+        let path = file.path.clone();
+        let mut leaves = Vec::new();
+        match node_of(&path) {
+            None => self.unreadable.push(format!(
+                "`{}` does not belong to any node, but audit queries read it",
+                stored_path(&path).display()
+            )),
+            Some(of) if of == node => {
+                let read = self.read_lines(file, &mut leaves);
+                if let Err(error) = read.and(check_unambiguous(&path)) {
+                    self.lacks_file |= error.kind() == io::ErrorKind::NotFound;
+                    self.unreadable.push(error.to_string());
+                }
             }
+            Some(_) => {}
         }
-        Ok(text)
+        leaves
     }
 
-    fn read_file(&mut self, file: Listed) -> io::Result<()> {
+    fn read_lines(&mut self, file: Listed, leaves: &mut Vec<Hash>) -> io::Result<()> {
         let path = stored_path(&file.path);
         let lines = file.lines()?;
-        self.files.push((path, self.leaves.len()));
+        self.files.push((path, self.lines));
         for line in lines {
             let line = line?;
             let hash = leaf(&line);
-            self.leaves.push(hash);
+            leaves.push(hash);
             self.deletions
-                .extend(deletion(&line).map(|until| (hash, until)));
+                .extend(deletion(&line).map(|until| (self.lines, hash, until)));
             self.lost_log_changes
-                .extend(lost_log_change(&line).map(|change| (hash, change)));
+                .extend(lost_log_change(&line).map(|change| (self.lines, change)));
+            self.lines += 1;
+            self.last = Some(hash);
         }
         Ok(())
     }
 
     /// Up to which record the log says that the node has deleted the oldest.
     pub fn said_deleted_until(&self) -> u64 {
-        self.deletions.values().copied().max().unwrap_or_default()
+        self.deletions.iter().map(|it| it.2).max().unwrap_or(0)
     }
 
     /// How much of that counts: anybody can write such a line, and only one that is remembered
     /// excuses records that are.
-    pub fn deleted_until(&self, remembered: &RememberedLog) -> u64 {
-        let known = remembered
-            .leaves
-            .iter()
-            .filter_map(|hash| self.deletions.get(hash));
-        let forgotten = self.said_deleted_until().min(remembered.first);
-        known.copied().fold(forgotten, u64::max)
+    pub fn deleted_until(&self, remembered: &RememberedLog) -> io::Result<u64> {
+        let forgotten = self.said_deleted_until().min(remembered.records.start);
+        let open = self.deletions.iter().filter(|it| it.2 > forgotten);
+        let known = remembered.numbers(open.clone().map(|it| it.1))?;
+        let known = open.filter(|it| known.contains_key(&it.1));
+        Ok(known.map(|it| it.2).fold(forgotten, u64::max))
     }
 
     /// Returns the changes of lost logs whose records are remembered. Anyone can write others.
-    pub fn lost_log_changes(&self, remembered: &RememberedLog) -> Vec<LostLogChange> {
-        let known = remembered
-            .leaves
-            .iter()
-            .filter_map(|hash| self.lost_log_changes.get(hash));
-        known.cloned().collect()
+    pub fn lost_log_changes(&self, comparison: &Comparison) -> Vec<LostLogChange> {
+        let all = self.lost_log_changes.iter();
+        let known = all.filter(|(line, _)| comparison.is_matched(*line));
+        known.map(|(_, change)| change.clone()).collect()
     }
 
     /// In which file a line stands, and which line of it that is, from 1.
@@ -147,53 +171,103 @@ impl RememberedLog {
         let invalid = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why.to_owned());
         let note = fs::read_to_string(directory.join(CHECKPOINT))?;
         let checkpoint: Note = note.parse().map_err(io::Error::other)?;
-        let mut parts = Vec::new();
-        for path in files(directory)?.iter().rev() {
-            let part = TreePart::read(path)?;
-            let follows = |next: &TreePart| part.after() == next.before;
-            if !parts.last().is_none_or(follows) {
-                break;
-            }
-            parts.push(part);
-        }
-        let newest = parts
-            .first()
-            .ok_or_else(|| invalid("no record hashes are stored"))?;
-        let mut tree = newest.before.clone();
-        let oldest = parts.last();
-        let first = oldest.map_or(0, |part| part.before.size());
         let signed = Checkpoint::read(&checkpoint).map_err(io::Error::other)?;
-        let covered =
-            usize::try_from(signed.size.saturating_sub(tree.size())).unwrap_or(usize::MAX);
-        // A crash may have come between the hashes and the checkpoint.
-        tree.extend(newest.leaves.iter().take(covered).copied());
-        if (tree.size(), tree.root()) != (signed.size, signed.root) {
-            return Err(invalid(
-                "the stored record hashes do not match the signed checkpoint",
-            ));
+        let paths = files(directory)?;
+        let opened = paths.iter().map(|path| if_there(File::open(path)));
+        let opened = opened.collect::<io::Result<Vec<_>>>()?;
+        let mut parts = Vec::new();
+        let mut before = None;
+        for file in opened.into_iter().rev().map_while(|file| file) {
+            let mut part = TreePart::read_file(&file)?;
+            match &before {
+                Some(next) if part.after() == *next => {}
+                Some(_) => break,
+                None => {
+                    // A crash may have come between the hashes and the checkpoint.
+                    let covered = signed.size.saturating_sub(part.before.size());
+                    part.leaves
+                        .truncate(usize::try_from(covered).unwrap_or(usize::MAX));
+                    let tree = part.after();
+                    if (tree.size(), tree.root()) != (signed.size, signed.root) {
+                        return Err(invalid(
+                            "the stored record hashes do not match the signed checkpoint",
+                        ));
+                    }
+                }
+            }
+            parts.push(VerifiedPart {
+                file,
+                count: part.leaves.len(),
+                digest: leaf(part.leaves.as_flattened()),
+            });
+            before = Some(part.before);
         }
-        let before = oldest.map_or_else(Frontier::default, |part| part.before.clone());
-        let leaves = parts.into_iter().rev().flat_map(|part| part.leaves);
-        let most = usize::try_from(signed.size - first).unwrap_or(usize::MAX);
+        parts.reverse();
+        let before = before.ok_or_else(|| invalid("no record hashes are stored"))?;
         Ok(Self {
-            first,
+            records: before.size()..signed.size,
+            parts,
             before,
-            leaves: leaves.take(most).collect(),
             checkpoint,
         })
     }
 
-    /// That a record is among those that are remembered; none if it is not.
-    pub fn prove(&self, record: &[u8]) -> Option<Proof> {
-        let hash = leaf(record);
-        let place = self.leaves.iter().position(|known| *known == hash)?;
-        let index = self.first + u64::try_from(place).ok()?;
-        let tree = Tree::new(self.before.clone(), self.leaves.clone());
-        Some(Proof {
-            index,
-            path: tree.path(index, tree.size())?,
-            checkpoint: self.checkpoint.clone(),
+    /// Gives `consume` the remembered hashes, the oldest first.
+    fn scan<T>(&self, consume: impl FnOnce(&mut dyn Iterator<Item = Hash>) -> T) -> io::Result<T> {
+        let failure = Cell::new(None);
+        let parts = self.parts.iter().map(VerifiedPart::read);
+        let parts = parts.map_while(|part| part.map_err(|it| failure.set(Some(it))).ok());
+        let result = consume(&mut parts.flatten());
+        failure.take().map_or(Ok(result), Err)
+    }
+
+    /// Compares the hashes of a log's lines with the remembered ones.
+    pub fn compare(&self, found: impl Iterator<Item = Hash>) -> io::Result<Comparison> {
+        let first = self.records.start;
+        self.scan(|stored| {
+            self.scan(|again| Comparison::new(found, stored, again, first, START_WINDOW))
+        })?
+    }
+
+    /// Returns the number of the newest record with each of these hashes that is remembered.
+    pub fn numbers(
+        &self,
+        hashes: impl IntoIterator<Item = Hash>,
+    ) -> io::Result<HashMap<Hash, u64>> {
+        let wanted = HashSet::<Hash>::from_iter(hashes);
+        if wanted.is_empty() {
+            return Ok(HashMap::new());
+        }
+        self.scan(|stored| {
+            let numbered = stored.zip(self.records.clone());
+            numbered.filter(|(hash, _)| wanted.contains(hash)).collect()
         })
+    }
+
+    /// That a record is among those that are remembered; none if it is not.
+    pub fn prove(&self, record: &[u8]) -> io::Result<Option<Proof>> {
+        let Some(index) = self.numbers([leaf(record)])?.into_values().next() else {
+            return Ok(None);
+        };
+        let tree = Tree::new(self.before.clone(), self.scan(|stored| stored.collect())?);
+        Ok(tree.path(index, tree.size()).map(|path| Proof {
+            index,
+            path,
+            checkpoint: self.checkpoint.clone(),
+        }))
+    }
+}
+
+impl VerifiedPart {
+    fn read(&self) -> io::Result<Vec<Hash>> {
+        let mut leaves = TreePart::read_file(&self.file)?.leaves;
+        leaves.truncate(self.count);
+        match leaf(leaves.as_flattened()) == self.digest {
+            true => Ok(leaves),
+            false => Err(io::Error::other(
+                "the stored record hashes have changed while they were read",
+            )),
+        }
     }
 }
 

@@ -75,8 +75,11 @@ fn a_compressed_file_is_the_same_file_until_it_is_removed() {
     let all = FullFile::all(directory.path(), "audit-7", 0).unwrap();
     assert_eq!(all, std::slice::from_ref(&file));
     assert_eq!(newest_s(&file.path, 0).unwrap(), 1_766_000_000);
-    let read = crate::LogText::read(directory.path(), 7).unwrap();
-    assert_eq!(read.leaves, [kms_tlog::leaf(&lines[..999])]);
+    let (read, ()) = crate::LogText::read(directory.path(), 7, |_| ()).unwrap();
+    assert_eq!(
+        (read.lines, read.last),
+        (1, Some(kms_tlog::leaf(&lines[..999])))
+    );
     file.remove().unwrap();
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
 }
@@ -121,8 +124,8 @@ fn a_file_that_is_half_unpacked_replaces_nothing() {
     let refused = file.replace_plain().unwrap_err().to_string();
     assert!(refused.contains("contain different records"), "{refused}");
     assert!(file.path.exists());
-    let read = crate::LogText::read(directory.path(), 7).unwrap();
-    assert_eq!((read.leaves.len(), read.unreadable), (1, vec![refused]));
+    let (read, ()) = crate::LogText::read(directory.path(), 7, |_| ()).unwrap();
+    assert_eq!((read.lines, read.unreadable), (1, vec![refused]));
     assert_eq!(text(&file).unwrap(), lines);
     assert!(file.stored().unwrap().0.ends_with(COMPRESSED));
 }
@@ -143,8 +146,8 @@ fn a_file_without_its_table_says_what_to_do_and_is_not_taken_for_old() {
             Retention { most_bytes, days }.outdated(vec![file.clone()], DAY.plus_days(9));
         assert_eq!(outdated.len(), gone);
     }
-    let read = crate::LogText::read(directory.path(), 7).unwrap();
-    assert_eq!((read.leaves.len(), read.unreadable), (0, vec![refused]));
+    let (read, ()) = crate::LogText::read(directory.path(), 7, |_| ()).unwrap();
+    assert_eq!((read.lines, read.unreadable), (0, vec![refused]));
 
     fs::write(&file.path, &lines).unwrap();
     assert!(file.replace_plain().is_err());
