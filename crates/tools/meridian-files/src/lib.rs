@@ -23,5 +23,6 @@ mod seal;
 mod suite;
 #[cfg(test)]
 mod tests;
+mod transcript;
 
 pub use error::{Error, MessageError};

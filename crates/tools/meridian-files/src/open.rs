@@ -1,7 +1,7 @@
 //! Reading a message. No byte leaves before its tag is good, and the last frame only after the
 //! signature.
 
-use aws_lc_rs::{digest, signature::UnparsedPublicKey};
+use aws_lc_rs::signature::UnparsedPublicKey;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::io::{Read, Write};
 
@@ -10,6 +10,7 @@ use crate::{
     header::{Context, Header, HeaderAuthentication, PUBLIC_KEY, read_exact, serialize_context},
     seal::LAST,
     suite::{IV_BYTES, MessageKey, Part, Suite, TAG_BYTES, iv},
+    transcript::Transcript,
 };
 
 /// A frame, or a non-framed body, is held in memory until its tag is verified.
@@ -21,7 +22,7 @@ pub(crate) struct Opened {
     suite: Suite,
     frame_bytes: u32,
     /// What the signature covers so far, and the key that it is checked with.
-    signature: Option<(digest::Context, UnparsedPublicKey<Vec<u8>>)>,
+    signature: Option<(Transcript, UnparsedPublicKey<Vec<u8>>)>,
 }
 
 impl Opened {
@@ -50,7 +51,7 @@ impl Opened {
                 let public_key = STANDARD.decode(public_key);
                 let public_key = public_key
                     .map_err(|_| MessageError::Malformed("its public key is not base64"))?;
-                let mut transcript = curve.transcript();
+                let mut transcript = curve.transcript()?;
                 transcript.update(&authentication.whole);
                 Some((
                     transcript,
@@ -158,7 +159,7 @@ impl Opened {
             let mut signature = vec![0; usize::from(u16::from_be_bytes(length))];
             read_exact(&mut input, &mut signature)?;
             public_key
-                .verify_digest(&transcript.finish(), &signature)
+                .verify_digest(&transcript.finish()?, &signature)
                 .map_err(|_| MessageError::Changed("its signature is invalid"))?;
         }
         match input.read(&mut [0])? {

@@ -7,7 +7,6 @@
 //! ```
 
 use aws_lc_rs::{
-    digest::Context,
     encoding::{AsBigEndian, EcPublicKeyCompressedBin},
     signature::{ECDSA_P384_SHA384_ASN1_SIGNING, EcdsaKeyPair, KeyPair},
 };
@@ -18,6 +17,7 @@ use crate::{
     MessageError,
     header::Header,
     suite::{Curve, MessageKey, Part, iv},
+    transcript::Transcript,
 };
 
 /// Large enough that a frame's 32 bytes and its own call cost nothing.
@@ -46,8 +46,8 @@ impl Signer {
         Some(STANDARD.encode(point.as_ref()))
     }
 
-    fn sign(&self, transcript: Context) -> Result<Vec<u8>, MessageError> {
-        let digest = transcript.finish();
+    fn sign(&self, transcript: Transcript) -> Result<Vec<u8>, MessageError> {
+        let digest = transcript.finish()?;
         for _ in 0..MOST_SIGNATURES {
             let signature = self.0.sign_digest(&digest);
             let signature =
@@ -63,7 +63,7 @@ impl Signer {
 /// Everything that goes to the output is part of what is signed.
 struct Signed<W> {
     output: W,
-    transcript: Option<Context>,
+    transcript: Option<Transcript>,
 }
 
 impl<W: Write> Signed<W> {
@@ -84,7 +84,7 @@ pub(crate) fn seal(
     signer: Option<&Signer>,
     mut progress: impl FnMut(u64),
 ) -> Result<(), MessageError> {
-    let transcript = signer.map(|_| Curve::P384.transcript());
+    let transcript = signer.map(|_| Curve::P384.transcript()).transpose()?;
     let mut out = Signed { output, transcript };
     let head = header.write()?;
     out.put(&head)?;

@@ -7,10 +7,11 @@ use aws_lc_rs::{
 };
 use hkdf::Hkdf;
 use sha2::Sha512;
+use std::io;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-use crate::{MessageError, legacy_suite::LegacySuite};
+use crate::{MessageError, legacy_suite::LegacySuite, transcript::Transcript};
 
 pub(crate) const KEY_BYTES: usize = 32;
 pub(crate) const ID_BYTES: usize = 32;
@@ -223,11 +224,11 @@ pub(crate) enum Curve {
 
 impl Curve {
     /// Starts the hash that a signature covers: every byte of a message before it.
-    pub(crate) fn transcript(self) -> Context {
-        Context::new(match self {
+    pub(crate) fn transcript(self) -> io::Result<Transcript> {
+        Transcript::start(Context::new(match self {
             Self::P256 => &SHA256,
             Self::P384 => &SHA384,
-        })
+        }))
     }
 
     pub(crate) fn algorithm(self) -> &'static EcdsaVerificationAlgorithm {
