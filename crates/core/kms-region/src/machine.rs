@@ -189,11 +189,7 @@ impl Machine {
         self.installations.expire(cx, &mut self.watched);
         let turn = self.watched.next_turn(cx);
         let mut own = update_primary::to_promote(cx, &self.watched, &turn);
-        let is_current = self.pulls.have_caught_up() && self.learning.is_idle();
-        own.extend(
-            self.unfinished
-                .keys_to_take_back(cx, &self.rounds, is_current),
-        );
+        own.extend(self.unfinished.keys_to_take_back(cx, &self.rounds));
         self.promotions.promote_own(cx, own);
         self.unheld.give_up(cx, &mut self.promotions);
         self.promotions.run(cx, &self.rounds);

@@ -37,8 +37,6 @@ pub(crate) struct Pull {
     /// When everything that the peer had committed was last known here, or when it was first waited
     /// for.
     pub(crate) level_at: Timestamp,
-    /// Whether an answer has shown that to this machine.
-    was_level: bool,
     /// When it last answered a pull.
     answered_at: Timestamp,
     alarmed_at: Timestamp,
@@ -58,7 +56,6 @@ impl Pull {
             sequence: 0,
             next_at: now,
             level_at: now,
-            was_level: false,
             answered_at: now,
             alarmed_at: now,
             acknowledged: BTreeMap::new(),
@@ -130,11 +127,6 @@ impl Pulls {
 
     pub(crate) fn get(&self, region: &Region) -> Option<&Pull> {
         self.0.get(region)
-    }
-
-    /// Whether this machine has read every other voter's committed records to their end.
-    pub(crate) fn have_caught_up(&self) -> bool {
-        self.0.values().all(|pull| pull.was_level)
     }
 
     /// When the next pull is due.
@@ -218,7 +210,6 @@ impl Pulls {
         }
         // Late answers count here as well: whatever the peer had committed then is known by now.
         if since <= pull.cursor && pull.cursor >= sequence {
-            pull.was_level = true;
             match cursor == since {
                 true => pull.note_level(cx),
                 false => pull.level_at = cx.now,
@@ -257,7 +248,6 @@ impl Pulls {
         self.0.iter().try_for_each(|(region, pull)| {
             let Pull {
                 cursor,
-                was_level,
                 next_at,
                 acknowledged,
                 unsent,
@@ -266,7 +256,7 @@ impl Pulls {
             } = pull;
             write!(
                 out,
-                "{region}{cursor}{was_level}{next_at:?}{acknowledged:?}{unsent:?}{repeat_after:?}"
+                "{region}{cursor}{next_at:?}{acknowledged:?}{unsent:?}{repeat_after:?}"
             )
         })
     }

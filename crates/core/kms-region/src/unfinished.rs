@@ -209,14 +209,8 @@ impl Unfinished {
     }
 
     /// As the primary: the keys to take back, by promoting this Region to a still higher epoch.
-    /// `is_current` says that it has learned what all others have committed.
-    pub(crate) fn keys_to_take_back(
-        &mut self,
-        cx: &Context,
-        rounds: &Rounds,
-        is_current: bool,
-    ) -> Vec<KeyId> {
-        let mut keys = self.fenced_for_long(cx, rounds, is_current);
+    pub(crate) fn keys_to_take_back(&mut self, cx: &Context, rounds: &Rounds) -> Vec<KeyId> {
+        let mut keys = self.fenced_for_long(cx, rounds);
         self.reported
             .retain(|key, epoch| is_above_own(cx, key, epoch));
         keys.extend(self.reported.keys());
@@ -232,7 +226,7 @@ impl Unfinished {
 
     /// A candidate was promised a higher epoch and did not finish: neither it nor the primary can
     /// change anything. Any of the two may try again; the primary does so by itself.
-    fn fenced_for_long(&mut self, cx: &Context, rounds: &Rounds, is_current: bool) -> Vec<KeyId> {
+    fn fenced_for_long(&mut self, cx: &Context, rounds: &Rounds) -> Vec<KeyId> {
         let is_fenced =
             |key: &&KeyId| cx.committed_as_primary(key).is_some() && !rounds.may_win(key);
         let fenced: BTreeSet<KeyId> = cx.state.unsettled().filter(is_fenced).copied().collect();
@@ -240,22 +234,16 @@ impl Unfinished {
         for key in fenced {
             self.fenced_since.entry(key).or_insert(cx.now);
         }
-        let patience_ms = cx.config.reclaim_ms;
-        // A recovered Region has fenced its own keys, so there is no candidate to wait for. But it
-        // must first learn whether a key has moved, or it would take that from its new primary.
-        let is_own_fence = |key: &KeyId| {
-            let promised = cx.register(key).and_then(|it| it.promised.as_ref());
-            let committed = cx.committed(key);
-            let pair = promised.zip(committed);
-            pair.is_some_and(|(epoch, record)| {
-                epoch.region == cx.region && *epoch > record.version.epoch
-            })
+        // Alone, it has fenced its keys itself, in a recovery. Among others it must wait even then,
+        // because it cannot see an operator's promotion that has only collected promises.
+        let patience_ms = if cx.peers.is_empty() {
+            0
+        } else {
+            cx.config.reclaim_ms
         };
         let since = self.fenced_since.iter();
         since
-            .filter(|(key, since)| {
-                cx.now.millis_since(**since) >= patience_ms || is_current && is_own_fence(key)
-            })
+            .filter(|(_, since)| cx.now.millis_since(**since) >= patience_ms)
             .map(|(key, _)| *key)
             .collect()
     }

@@ -339,38 +339,19 @@ fn a_promotion_below_a_promise_that_a_voter_has_given() {
     );
 }
 
-fn fence_itself(world: &mut World) {
-    let epoch = Epoch {
-        counter: 2,
-        region: region("a"),
-    };
-    let epochs = vec![(key_id(), epoch)];
-    world.run("a", Command::PromiseEpochs { epochs });
-}
-
 #[test]
-fn a_primary_does_not_wait_for_a_promise_to_itself() {
-    let mut world = World::replicated(&ALL);
-    fence_itself(&mut world);
-    world.settle(2_000);
-    world.assert_settled();
-    assert_eq!(world.assert_converged().version.epoch.counter, 3);
-}
-
-#[test]
-fn a_primary_with_a_promise_to_itself_first_learns_that_the_key_has_moved() {
-    let mut world = World::replicated(&ALL);
-    world.cut_off("a");
-    fence_itself(&mut world);
-    world.stop("a");
-    world.promote("b", Force::Safe, 1);
-    world.settle(4_000);
-    assert!(matches!(world.result(1), KeyResult::Promoted { .. }));
-    world.heal();
-    world.restart("a");
-    world.settle(LONG_MS);
-    world.assert_settled();
-    assert_eq!(world.assert_converged().primary, region("b"));
+fn only_a_primary_without_peers_takes_its_key_back_at_once() {
+    for (names, counter) in [(&ALL[..1], 3), (&ALL[..], 1)] {
+        let mut world = World::new(names);
+        let epoch = Epoch {
+            counter: 2,
+            region: region("a"),
+        };
+        let epochs = vec![(key_id(), epoch)];
+        world.run("a", Command::PromiseEpochs { epochs });
+        world.settle(2_000);
+        assert_eq!(world.committed("a").version.epoch.counter, counter);
+    }
 }
 
 /// A primary that tries in vain to take its key back while it is cut off does not undo the
