@@ -8,7 +8,7 @@ mod requests;
 mod target;
 mod unmet;
 
-pub use cache::{CacheState, KeyJob, KeyTraffic, TrafficKind};
+pub use cache::{BRANCH_KEY_NAME, CacheState, KeyJob, KeyTraffic, TrafficKind};
 pub use cause::FailureCause;
 pub use diagnosis::{Diagnosis, MIN_HANG_MS, ObstacleFinder, Sequel, diagnose};
 pub use obstacle::{Obstacle, ObstacleKind};

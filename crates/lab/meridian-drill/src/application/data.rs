@@ -274,13 +274,11 @@ impl DataLedger {
         self.positions.insert(name, self.items.len());
         self.items.push(DataItem {
             is_inherited: seen_ms.is_none(),
-            presented_in: BTreeSet::from_iter(
-                (used.is_presented && seen_ms.is_some()).then(|| used.key.region.clone()),
-            ),
             used,
             seen_ms,
             was_decrypted,
             was_reencrypted: false,
+            presented_in: BTreeSet::new(),
             at_home: None,
             elsewhere: BTreeMap::new(),
         });
@@ -347,15 +345,21 @@ impl DataLedger {
         all
     }
 
-    /// Whether the application has made or asked for this item, or a copy, in one of these Regions.
-    pub(super) fn is_known_in(&self, position: usize, regions: &BTreeSet<Region>) -> bool {
-        let is_known = |it: &DataItem| {
-            !it.is_inherited && regions.contains(&it.used.key.region)
-                || !it.presented_in.is_disjoint(regions)
-        };
-        self.items.get(position).is_some_and(|item| {
-            let is_copy = |it: &&DataItem| it.digest().is_some() && it.digest() == item.digest();
-            is_known(item) || self.items.iter().filter(is_copy).any(is_known)
+    /// Whether the application has made this item or a copy in one of these Regions, or one of them
+    /// is in `read`.
+    pub(super) fn is_known_in(
+        &self,
+        position: usize,
+        regions: &BTreeSet<Region>,
+        read: &BTreeSet<usize>,
+    ) -> bool {
+        let digest = self.items.get(position).and_then(DataItem::digest);
+        let all = self.items.iter().enumerate();
+        let mut copies =
+            all.filter(|(at, it)| *at == position || digest.is_some() && it.digest() == digest);
+        copies.any(|(at, it)| {
+            let is_own = !it.is_inherited && !it.used.is_presented;
+            read.contains(&at) || is_own && regions.contains(&it.used.key.region)
         })
     }
 

@@ -1,7 +1,7 @@
 //! Where the application's data was written, and where it was read later. Pure.
 
 use kms_failover::outage::RegionLoss;
-use kms_types::{KeyArn, KeyId};
+use kms_types::{KeyArn, KeyId, Region};
 use meridian_local::key_use::KeyUse;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -144,6 +144,15 @@ impl DataHistory {
     pub(super) fn items_read_since(&self, from_ms: u64) -> BTreeSet<usize> {
         let later = self.reads.iter().filter(|it| it.at_ms >= from_ms);
         later.filter_map(|it| it.item).collect()
+    }
+
+    /// Returns the places in the ledger of what one of these Regions has ever decrypted.
+    pub(super) fn items_read_in(&self, regions: &BTreeSet<Region>) -> BTreeSet<usize> {
+        let there = self
+            .reads
+            .iter()
+            .filter(|it| regions.contains(&it.key.region));
+        there.filter_map(|it| it.item).collect()
     }
 
     /// Returns those during the loss of data from before it.

@@ -3,6 +3,9 @@
 
 use std::collections::BTreeSet;
 
+/// In the encryption context of a hierarchical keyring's branch key.
+pub const BRANCH_KEY_NAME: &str = "branch-key-id";
+
 /// One kind of request whose result a program may cache.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyJob {
@@ -79,7 +82,7 @@ impl CacheState {
             let mut same = before.iter().filter(|it| it.job == *job);
             let makes_token = matches!(job.operation.as_str(), "Sign" | "GenerateMac");
             // A hierarchical keyring unwraps its branch key again when its time to live ends.
-            let is_branch_key = job.context.iter().any(|it| it == "branch-key-id");
+            let is_branch_key = job.context.iter().any(|it| it == BRANCH_KEY_NAME);
             let is_excusable =
                 is_for_probes && !job.makes_data_key() && !makes_token && !is_branch_key;
             same.all(|it| it.kind == TrafficKind::Setting || is_excusable && it.is_at_start)

@@ -811,12 +811,15 @@ fn a_key_that_only_a_survivor_has_unwrapped_must_be_used_after_the_return() {
     run.samples = Vec::from_iter(run.samples.iter().flat_map(|it| vec![it.clone(); 3]));
     assert_eq!(state(&run.judge(true, &[]), Claim::Return), Shown);
     let in_outage_ms = run.faults[0].from_ms + 500;
-    for (region, at_ms, expected) in [(SPARE, in_outage_ms, NotChecked), (HOME, run.now_ms, Shown)]
-    {
+    for (region, at_ms, result, expected) in [
+        (SPARE, in_outage_ms, RequestResult::Succeeded, NotChecked),
+        (HOME, in_outage_ms, unavailable(), NotChecked),
+        (HOME, run.now_ms, RequestResult::Succeeded, Shown),
+    ] {
         run.evidence.add(RecordedRequest {
             at_ms,
             uses: vec![key_use(region, "Decrypt", 777_777)],
-            ..request("Decrypt", region, RequestResult::Succeeded)
+            ..request("Decrypt", region, result)
         });
         assert_eq!(state(&run.judge(true, &[]), Claim::Return), expected);
     }

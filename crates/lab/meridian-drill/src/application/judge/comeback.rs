@@ -1,6 +1,8 @@
 //! Judges the application after the lost Regions have returned.
 
-use kms_failover::outage::{FailureCause, RequestSource, UserRequest, is_essential, returns_data};
+use kms_failover::outage::{
+    BRANCH_KEY_NAME, FailureCause, RequestSource, UserRequest, is_essential, returns_data,
+};
 use kms_types::KeyId;
 use meridian_local::key_use::uses_key;
 use meridian_report::Verdict::{Failed, Inconclusive};
@@ -8,7 +10,7 @@ use std::collections::BTreeSet;
 
 use super::{
     Judgement, RecordedRun,
-    proof::keeps_unwrapped_key,
+    proof::{keeps_unwrapped_key, writes_with_kms},
     statement::{
         CauseFound, Regions,
         Statement::{self, *},
@@ -103,7 +105,8 @@ impl Judgement {
             lost: evidence.lost_regions(),
             first_loss_ms: evidence.losses.first().map_or(0, |it| it.from_ms),
             since_ms: back.restart.as_ref().map_or(back.from_ms, |it| it.from_ms),
-            keeps_key: keeps_unwrapped_key(run, application, evidence),
+            keeps_key: keeps_unwrapped_key(run, application, evidence)
+                && !writes_with_kms(evidence),
         };
         let has_failed_check = back.check.as_ref().is_some_and(|it| it.error.is_some());
         let was_restarted = back.restart.as_ref().is_some_and(|it| !it.outlived_command);
@@ -186,13 +189,17 @@ impl Comeback<'_> {
             let unwrapped = reads
                 .filter(|it| !is_accepted(it.key.key))
                 .filter_map(|it| it.item);
-            let unwrapped = BTreeSet::from_iter(unwrapped);
-            let mut unread = unwrapped.difference(&read);
-            unread.any(|it| !self.evidence.data.is_known_in(*it, &self.lost))
+            let unwrapped = BTreeSet::from_iter(unwrapped.filter(|at| {
+                let item = self.evidence.data.items.get(*at);
+                self.keeps_key
+                    || item.is_some_and(|it| it.used.context.get(BRANCH_KEY_NAME).is_some())
+            }));
+            let usable = &read | &self.evidence.history.items_read_in(&self.lost);
+            let mut unread = unwrapped.difference(&usable);
+            unread.any(|it| !self.evidence.data.is_known_in(*it, &self.lost, &usable))
         };
-        let doubt = doubt.or_else(|| {
-            (self.keeps_key && has_foreign_key()).then(|| UnwrappedKeyUntried(self.lost.clone()))
-        });
+        let doubt =
+            doubt.or_else(|| has_foreign_key().then(|| UnwrappedKeyUntried(self.lost.clone())));
         doubt.filter(|_| self.uses_keys_at_home())
     }
 

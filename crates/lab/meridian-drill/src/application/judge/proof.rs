@@ -224,11 +224,7 @@ impl<'a> Proof<'a> {
         {
             return not_applicable(NeverWrote);
         }
-        // A program may create its key at first. If it needs KMS to write later too, however
-        // seldom, an unwrapped key shows nothing about those writes.
-        let mut own = evidence.requests.of(RequestSource::Application);
-        let serves_ms = evidence.first_probe.as_ref().map_or(u64::MAX, |it| it.end);
-        let keeps_key = keeps_key && !own.any(|it| is_write(it) && it.at_ms > serves_ms);
+        let keeps_key = keeps_key && !writes_with_kms(evidence);
         let counts = self.in_each_kind(|period| {
             // A write may need more than the request that succeeded.
             if period.recovery.verdict(self.run.rto_ms()) != Passed {
@@ -568,6 +564,14 @@ pub(super) fn keeps_unwrapped_key(
         .requests
         .count(RequestSource::Application, is_unwrap);
     run.plan.has_probe() && unwraps > 0 && unwraps * 2 < application.probes - application.errors
+}
+
+/// A program may create its key at first. If it needs KMS to write later too, however seldom, an
+/// unwrapped key shows nothing about those writes.
+pub(super) fn writes_with_kms(evidence: &GatewayEvidence) -> bool {
+    let mut own = evidence.requests.of(RequestSource::Application);
+    let serves_ms = evidence.first_probe.as_ref().map_or(u64::MAX, |it| it.end);
+    own.any(|it| is_write(it) && it.at_ms > serves_ms)
 }
 
 fn writes_in<'a>(evidence: &'a GatewayEvidence, period: &Period) -> Vec<&'a UserRequest> {
