@@ -258,13 +258,13 @@ def test_after_a_reset_only_a_stacks_ids_are_translated(emulator, emulation):
         assert Queue(caller(), "hook").read() == ["plain"]
 
 
-def test_what_has_become_of_a_seeds_keys_never_ends_a_later_start(emulation, binary):
+def test_a_later_start_obeys_the_seed_or_ends_with_a_remedy(emulation, binary):
     seed, other = emulation.write("seed.yaml", SEED), SEED.replace(KEY_ID, "other")
     variables = VARIABLES | {"MERIDIAN_PERSIST": "volume", "KMS_SEED_PATH": seed}
     with emulation.ready(**variables):
         key = round_trip(caller(8080)("kms"), "alias/orders")
-    with emulation.ready(**variables, KMS_ACCOUNT_ID="4" * 12):
-        assert "in another account" in emulation.log()
+    with emulation.starting(**variables, KMS_ACCOUNT_ID="4" * 12) as process:
+        assert process.wait(60) != 0 and "was seeded in account 111122223333" in emulation.log()
     seed.write_text(other)
     with emulation.ready(**variables) as process:
         assert round_trip(caller(8080)("kms"), "alias/orders") != key == round_trip(caller(8080)("kms"), key)

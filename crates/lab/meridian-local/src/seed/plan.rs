@@ -123,13 +123,14 @@ impl<'a> Planner<'a> {
         if let Some(found) = found {
             if let Some(field) = self.conflict(entry, found) {
                 let target = self.observed.alias(&entry.region, &new.entry);
-                let takes_alias = new
-                    .regional_aliases()
-                    .any(|it| self.recorded_aliases.contains(&it));
+                let needs_key = new.regional_aliases().any(|(region, alias)| {
+                    self.recorded_aliases.contains(&(region, alias))
+                        || self.observed.alias(region, alias).is_none()
+                });
                 // Only the alias has led to this key, which is a client's. Earlier releases have
                 // written records of such keys.
                 let is_unrecorded = old.is_none_or(|old| old.is_legacy() && is_unchanged);
-                if is_unrecorded && !takes_alias && target.is_some_and(|target| target.is_updated) {
+                if is_unrecorded && !needs_key && target.is_some_and(|target| target.is_updated) {
                     self.warn(SeedWarning::MovedAlias(
                         new.entry.clone(),
                         entry.region.clone(),

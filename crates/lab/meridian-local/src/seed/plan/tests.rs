@@ -231,7 +231,8 @@ fn a_clients_key_behind_a_moved_alias_is_not_compared_with_the_entry() {
     model.records.clear();
     assert_eq!(model.start(file).unwrap(), NOTHING);
     assert!(model.warnings[0].starts_with("a client has moved"));
-    // The entry's own key is unknown, so it cannot take another entry's alias.
+    // The entry's own key is unknown, so it cannot take a new alias, or another entry's.
+    assert!(model.start(&file.replace("']", "', 'alias/c']")).is_err());
     model
         .start(&format!("{file}\nid='k'; aliases=['alias/b']"))
         .unwrap();
