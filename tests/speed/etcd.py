@@ -46,12 +46,16 @@ def running():
         body = pathlib.Path(folder) / "put"
         body.write_bytes(len(PUT).to_bytes(5, "big") + PUT)
 
+        def leader() -> str:
+            return wait_until(lambda: next(filter(leads, fronts), None), "etcd has a leader", every_s=0.02)
+
         def rate(writers: int, seconds: int) -> float:
-            url = wait_until(lambda: next(filter(leads, fronts), None), "etcd has a leader")
+            url = leader()
             # gRPC answers 200 to what it refuses, too: revisions count what was written.
             before = int(status(url)["header"]["revision"])
             command = ["h2load", f"-c{writers}", f"-D{seconds}", "-d", body, "-H", "content-type: application/grpc"]
             subprocess.run([*command, f"{url}/etcdserverpb.KV/Put"], check=True, capture_output=True)
             return (int(status(url)["header"]["revision"]) - before) / seconds
 
+        leader()
         yield rate

@@ -1,0 +1,220 @@
+"""Times commands and services against outside programs, at a usual size and at ten times that."""
+
+import contextlib
+import functools
+import itertools
+import json
+import pathlib
+import random
+import shlex
+import subprocess
+import tempfile
+import urllib.parse
+from argparse import Namespace
+from collections.abc import Iterator
+from typing import Any
+
+from speed import etcd, wrk
+from speed.local import planned, running
+from speed.ratios import Cost, Job, command, measure, timed
+
+from harness import clients, settings
+from harness.cluster import Cluster, wait_until
+from harness.production import Production
+from harness.services import free_port
+
+HOME, SECOND = settings.REGIONS[:2]
+Request = tuple[str, str, dict[str, Any]]
+
+
+def sizes(options: Namespace, usual: int) -> list[int]:
+    """The seed varies them, so that no code can be tuned to one."""
+    drawn = round(usual * random.Random(options.seed).uniform(0.8, 1.25))
+    return [drawn // 10 + 1] if options.short else [drawn, 10 * drawn]
+
+
+def meridian(cluster: Cluster, *words: object, exits: tuple[int, ...] = (0,)) -> Job:
+    env = cluster.env() | {"MERIDIAN_DATA_DIR": str(cluster.data_dir)}
+    return command(settings.BINARY, *words, env=env, exits=exits)
+
+
+def curl(cluster: Cluster, requests: list[Request], url: str = "", callers: int = 16) -> Job:
+    """Each request has a Region, an operation and its members."""
+    with tempfile.NamedTemporaryFile("w", dir=cluster.data_dir.parent, delete=False) as config:
+        sections = [
+            f"url = {url or cluster.gateway()}\nfail\nuser = {':'.join(clients.CREDENTIALS.values())}\n"
+            f"aws-sigv4 = aws:amz:{region}:kms\nheader = X-Amz-Target:TrentService.{operation}\n"
+            f"header = Content-Type:application/x-amz-json-1.1\ndata = {json.dumps(json.dumps(members))}\n"
+            for region, operation, members in requests
+        ]
+        config.write("next\n".join(sections))
+    return command("curl", "-sS", "--fail-early", "--parallel", "--parallel-max", callers, "--config", config.name)
+
+
+def files(options: Namespace) -> None:
+    """`encrypt` and `decrypt` on tmpfs, against the hash that the signature needs."""
+    with running(nodes=1) as cluster, tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
+        key = clients.gateway(cluster, HOME).create_key()["KeyMetadata"]["Arn"]
+        plain, sealed, opened = (pathlib.Path(folder, name) for name in ("plain", "sealed", "opened"))
+        block = random.Random(options.seed).randbytes(1 << 20)
+        for mib in [0, *sizes(options, 100)]:
+            with plain.open("wb") as file:
+                file.writelines([block] * mib or [block[:1024]])
+            floor = "openssl dgst -sha384", command("openssl", "dgst", "-sha384", plain)
+            if not mib:
+                request = HOME, "GenerateDataKey", {"KeyId": key, "KeySpec": "AES_256"}
+                floor = "curl's GenerateDataKey", curl(cluster, [request])
+            for verb, source, target in (("encrypt", plain, sealed), ("decrypt", sealed, opened)):
+                ours = meridian(cluster, verb, source, "--key", key, "--force", "--output", target)
+                measure(options.turns, f"`{verb}` of {plain.stat().st_size:,} bytes", ours, *floor)
+            subprocess.run(["cmp", plain, opened], check=True)
+
+
+def history(options: Namespace) -> None:
+    """The commands that read the audit log, against one pass over its files."""
+    with running(settings.REGIONS, nodes=1) as cluster:
+        kms, dice = clients.gateway(cluster, HOME), random.Random(options.seed)
+        keys = [clients.multi_region_key(cluster, HOME, SECOND) for _ in range(10)]
+        contexts = [{"tenant": f"t{dice.randrange(10**6)}"} for _ in range(200)]
+        members = {"Plaintext": wrk.PLAINTEXT}
+        load = [("Encrypt", members | {"KeyId": dice.choice(keys), "EncryptionContext": it}) for it in contexts]
+        kms.encrypt(KeyId=keys[0], Plaintext=b"x")
+        log, records = shlex.quote(str(cluster.data_dir / HOME / "node-1/data/audit")), 0
+        for wanted in sizes(options, 100_000):
+            while records < wanted:
+                records += wrk.run(cluster.nodes(HOME)[0]["api"], load, 64, 1).served
+            cluster.settle()
+            read = f"zstdcat --force --quiet {log}/*.jsonl*"
+            hashing = "zstdcat and openssl dgst", command("sh", "-c", f"{read} | openssl dgst -sha256")
+            search = "zstdcat and grep", command("sh", "-c", f"{read} | grep -c {keys[0]}")
+            for name, words, floor in [
+                ("audit verify", [], hashing),
+                ("audit who", [keys[0]], search),
+                ("audit denied", [], search),
+                ("audit tail", ["--context", f"tenant={contexts[0]['tenant']}"], search),
+                ("key safe-to-delete", [keys[0]], search),
+                ("status --if-lost", [HOME], search),
+            ]:
+                # These two give a verdict about the keys, which are in use and have no third member.
+                exits = (0, 1, 3) if name.endswith(("delete", "lost")) else (0,)
+                ours = meridian(cluster, *name.split(), *words, exits=exits)
+                measure(options.turns, f"`{name}` with {records:,} records", ours, *floor)
+
+
+def seed_requests(dice: random.Random, count: int) -> tuple[str, list[list[Request]]]:
+    """Returns a seed file, and the requests that do the same, in the order of their phases."""
+    ids = [f"mrk-{dice.getrandbits(128):032x}" for _ in range(count)]
+    entries = [f'[[key]]\nid = "{it}"\naliases = ["alias/{it}"]\nreplicas = ["{SECOND}"]\n' for it in ids]
+    tags = {it: [{"TagKey": "_custom_id_", "TagValue": it}] for it in ids}
+    return "".join(entries), [
+        [(HOME, "CreateKey", {"MultiRegion": True, "Tags": tags[it]}) for it in ids],
+        [(HOME, "ReplicateKey", {"KeyId": it, "ReplicaRegion": SECOND, "Tags": tags[it]}) for it in ids],
+        [(at, "CreateAlias", {"AliasName": f"alias/{it}", "TargetKeyId": it}) for at in (HOME, SECOND) for it in ids],
+    ]
+
+
+def inventory(options: Namespace) -> None:
+    """A seed of replicated keys, and the commands that read them all, against curl with 16 callers."""
+    for count in sizes(options, 48):
+        seed, phases = seed_requests(random.Random(options.seed), count)
+        ids = [members["KeyId"] for _, _, members in phases[1]]
+
+        def start(is_seeded: bool, seed: str = seed, phases: list[list[Request]] = phases) -> Cost:
+            with planned(settings.REGIONS, nodes=1) as cluster:
+                (path := cluster.data_dir.with_name("seed.toml")).write_text(seed)
+                seconds = timed(lambda: cluster.up(*(["--seed", path] if is_seeded else [])))().seconds
+                return Cost(seconds + sum(curl(cluster, it)().seconds for it in ([] if is_seeded else phases)))
+
+        ours, floor = (functools.partial(start, is_seeded) for is_seeded in (True, False))
+        measure(options.turns, f"`local up --seed` with {count} keys", ours, "a start and curl", floor)
+        with running(settings.REGIONS, flags=(), nodes=1) as cluster:
+            for phase in phases:
+                curl(cluster, phase)()
+            cluster.settle()
+            compared = ["GetKeyPolicy", "ListResourceTags", "ListGrants"]
+            for name, operations in [("key list", []), ("key diff --all", compared)]:
+                each = itertools.product((HOME, SECOND), ["DescribeKey", *operations], ids)
+                reads = [(region, operation, {"KeyId": key}) for region, operation, key in each]
+                ours_job = meridian(cluster, *name.split())
+                measure(options.turns, f"`{name}` with {count} keys", ours_job, "curl", curl(cluster, reads))
+
+
+def recovery(options: Namespace) -> None:
+    """Backups and `recover --rehearse` of two one-node Regions."""
+
+    @timed
+    def start_etcd() -> None:
+        with etcd.running():
+            pass
+
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        Production(pathlib.Path(folder), {HOME: 1, SECOND: 1}, binary=settings.BINARY, scheduled_backups=False) as site,
+    ):
+
+        def job(*arguments: object) -> Job:
+            words, env = site.command(*arguments)
+            return command(*words, env=env)
+
+        made = 0
+        for count in sizes(options, 200):
+            for _ in range(count - made):
+                site.kms(HOME).create_key()
+            made = count
+            pack = "tar and zstd", command("tar", "--zstd", "-cf", "-", site.of(HOME)[0].directory, exits=(0, 1))
+            create = job("backup", "create", "--in", HOME, "--output", site.backups)
+            measure(options.turns, f"`backup create` with {count} keys", create, *pack)
+            site.back_up(SECOND)
+            rehearse = job(*site.recover_command(), "--rehearse")
+            measure(options.turns, f"`recover --rehearse` with {count} keys", rehearse, "etcd's start", start_etcd)
+
+
+@contextlib.contextmanager
+def serving(cluster: Cluster, *words: object) -> Iterator[None]:
+    with subprocess.Popen([settings.BINARY, *map(str, words)], env=cluster.env(), stdout=subprocess.DEVNULL) as process:
+        try:
+            yield
+        finally:
+            process.terminate()
+
+
+def fetch(*arguments: object) -> bytes:
+    return subprocess.run(["curl", "-s", *map(str, arguments)], capture_output=True).stdout
+
+
+def fronts(options: Namespace) -> None:
+    """The agent, the Kubernetes plugin, the control API and the console, against the requests that they make."""
+    with running(settings.REGIONS, flags=(), nodes=1) as cluster, contextlib.ExitStack() as servers:
+        key = clients.gateway(cluster, HOME).create_key()["KeyMetadata"]["Arn"]
+        folder, agent, env = cluster.data_dir.parent, f"127.0.0.1:{free_port()}", cluster.env()
+        servers.enter_context(serving(cluster, "agent", "--region", f"{HOME}={cluster.gateway()}", "--listen", agent))
+        places = ["--socket", socket := folder / "kms.sock", "--state", folder / "ids.json"]
+        servers.enter_context(serving(cluster, "kubernetes-plugin", "--key", key, *places))
+        # An EncryptRequest with 32 bytes, in gRPC's framing.
+        (message := folder / "request").write_bytes((34).to_bytes(5) + b"\x0a\x20" + bytes(32))
+        service = "http://localhost/v2.KeyManagementService"
+        grpc = ["-H", "content-type: application/grpc", "-d", message]
+        once = ["--http2-prior-knowledge", "--unix-socket", socket, *grpc[:2], "--data-binary", f"@{message}"]
+        # The plugin learns its key from Status. gRPC fails with status 200, so only a body shows a success.
+        ask = functools.partial(fetch, *once)
+        wait_until(lambda: ask(f"{service}/Status") and ask(f"{service}/Encrypt") and fetch(agent), "both serve")
+        console = urllib.parse.urlsplit(cluster.status()["console"])
+        command("curl", "-sS", "--cookie-jar", cookies := folder / "cookies", console.geturl())()
+        assert HOME.encode() in fetch("--cookie", cookies, f"http://{console.netloc}/"), "the console refuses"
+        health = [f"{cluster.api(region, 1)}/health" for region in settings.REGIONS]
+        for count in sizes(options, 100):
+            requests: list[Request] = [(HOME, "Encrypt", {"KeyId": key, "Plaintext": wrk.PLAINTEXT})] * count
+            direct = "curl at the endpoint", curl(cluster, requests, callers=1)
+            through_agent = curl(cluster, requests, f"http://{agent}", callers=1)
+            measure(options.turns, f"{count} Encrypt requests through the agent", through_agent, *direct)
+            plugin = command("h2load", f"-n{count}", f"--base-uri=unix:{socket}", *grpc, f"{service}/Encrypt")
+            measure(options.turns, f"{count} Encrypt requests through the Kubernetes plugin", plugin, *direct)
+            floor = "each node's GET /health", command("curl", "-fsS", *health * count)
+            token = ["--header", f"Authorization: Bearer {env['MERIDIAN_CONTROL_TOKEN']}"]
+            status = command("curl", "-fsS", *token, *[f"{env['MERIDIAN_CONTROL_URL']}/v1/status"] * count)
+            measure(options.turns, f"{count} requests for the control API's status", status, *floor)
+            page = command("curl", "-fsS", "--cookie", cookies, *[f"http://{console.netloc}/"] * count)
+            measure(options.turns, f"{count} requests for the console's first page", page, *floor)
+
+
+PARTS = (files, history, inventory, recovery, fronts)
