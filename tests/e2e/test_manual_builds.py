@@ -40,6 +40,7 @@ def compile_quickly(shell, opt_level=0):
 @runs("README.md#:cargo install", blocks=1, private_network=False)
 def test_the_readme_installs_the_program(shell):
     enter_clone(shell)
+    compile_quickly(shell)
     shell.export(CARGO_INSTALL_ROOT=shell.root)
     shell.paste_rest()
     assert shell.run(f"{shell.root}/bin/meridian --version") == shell.run("meridian --version")
@@ -100,6 +101,8 @@ def test_every_fuzz_target_runs(shell):
 def test_the_measurements_can_be_repeated(shell):
     for name, package in (("wrk", "wrk"), ("h2load", "nghttp2-client"), ("etcd", "etcd-server")):
         debian.program(name, package)
+    for name in ("zstd", "time"):
+        debian.program(name, name)
     use_package_managers(shell)
     for name in (".venv", "tests"):
         (shell.cwd / name).symlink_to(settings.ROOT / name)
