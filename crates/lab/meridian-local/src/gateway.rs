@@ -88,6 +88,8 @@ pub struct Gateway {
     /// Shared by the requests that are at a node. A reset, and a snapshot of `local emulate`, wait
     /// for them and hold up all others.
     traffic: Arc<tokio::sync::RwLock<()>>,
+    /// Shared by the requests that a reset would disconnect.
+    unfinished: tokio::sync::RwLock<()>,
     reset_begun: tokio::sync::Notify,
     /// Present in `local emulate`.
     pub(crate) emulation: OnceLock<Emulation>,
@@ -135,6 +137,7 @@ impl Gateway {
             status: OnceLock::new(),
             restarting: Arc::default(),
             traffic,
+            unfinished: tokio::sync::RwLock::default(),
             reset_begun: tokio::sync::Notify::new(),
             emulation: OnceLock::new(),
         })

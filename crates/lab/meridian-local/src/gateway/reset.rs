@@ -1,7 +1,7 @@
 //! Keeps the requests from before a reset out of the state after it.
 
 use futures::{FutureExt, future::BoxFuture};
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::{sync::oneshot, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -10,6 +10,8 @@ use crate::{call_fault::Disconnected, layout::DataDir, snapshot};
 
 /// A request at a frozen node would otherwise keep a reset from thawing it.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// A request that takes longer to reach its node, or to return from it, is under a fault.
+const FINISH_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Gateway {
     /// Returns the nodes to the snapshot. Requests wait meanwhile, because a reset that keeps a
@@ -36,9 +38,12 @@ impl Gateway {
         holder
     }
 
-    /// Also disconnects the requests that have arrived but are at no node yet, such as those that
-    /// a fault delays.
+    /// Also disconnects the earlier requests that do not end soon, such as those that a fault
+    /// delays.
     pub(super) async fn hold_for_reset(&self) -> AbortOnDropHandle<()> {
+        // It keeps later requests waiting also after the timeout, until it is dropped.
+        let mut finished = pin!(self.unfinished.write());
+        let _finished = timeout(FINISH_TIMEOUT, &mut finished).await;
         let held = self.hold_requests().await;
         self.reset_begun.notify_waiters();
         held
@@ -49,6 +54,11 @@ impl Gateway {
         &self,
         request: impl Future<Output = Result<T, Disconnected>>,
     ) -> Result<T, Disconnected> {
+        let _unfinished = self.unfinished.read().await;
+        let request = async {
+            drop(self.traffic.read().await);
+            request.await
+        };
         tokio::select! {
             // The task may run again only after the reset, when both are ready.
             biased;
