@@ -21,7 +21,7 @@ from compat.stored.clock import Clock
 from harness import network, services, settings
 from harness.cluster import wait_until
 from harness.emulation import TOKEN, Emulation, caller, key_ids, round_trip
-from harness.emulator_projects import KEY_ID, SEED
+from harness.emulator_projects import KEY_ID, SEED, make_records_legacy
 from harness.encrypted_resources import Queue
 from harness.services import FAR, HOME
 
@@ -121,7 +121,8 @@ def test_no_request_fails_during_the_snapshots(emulation):
             worker = pool.submit(work)
             wait_until(lambda: "\nReady.\n" in emulation.log(), "it is ready")
             emulation.control("POST", "snapshot")
-            emulation.control("POST", "reset")
+            for _ in range(100):
+                emulation.control("POST", "reset")
         finally:
             is_over.set()
         assert worker.result() > 0
@@ -256,6 +257,17 @@ def test_after_a_reset_only_a_stacks_ids_are_translated(emulator, emulation):
         s3.delete_objects(Bucket="hook", Delete={"Objects": [{"Key": f"by/{vpc}"}, {"Key": drawn}]})
         assert s3.list_objects_v2(Bucket="hook")["KeyCount"] == 0
         assert Queue(caller(), "hook").read() == ["plain"]
+
+
+def test_a_record_without_an_account_does_not_excuse_another_one(emulation):
+    variables = VARIABLES | {"MERIDIAN_PERSIST": "volume", "KMS_SEED_PATH": emulation.write("seed.yaml", SEED)}
+    with emulation.ready(**variables):
+        key = round_trip(caller(8080)("kms"), "alias/orders")
+    make_records_legacy(emulation.home / "volume/meridian")
+    with emulation.starting(**variables, KMS_ACCOUNT_ID="4" * 12) as process:
+        assert process.wait(60) != 0 and "already exists" in emulation.log()
+    with emulation.ready(**variables):
+        assert round_trip(caller(8080)("kms"), "alias/orders") == key
 
 
 def test_a_later_start_obeys_the_seed_or_ends_with_a_remedy(emulation, binary):

@@ -190,6 +190,17 @@ def test_a_moved_alias_is_updated_and_a_description_reaches_the_replicas(project
     assert project.kms(SECOND).describe_key(KeyId="alias/b")["KeyMetadata"]["Description"] == "edited"
 
 
+def test_only_adding_enabled_brings_back_a_key_that_a_client_has_disabled(project):
+    seed = project.seed.with_suffix(".yaml")
+    for fields, is_enabled in (({}, True), ({"Enabled": True}, True), ({"Enabled": True}, False), ({}, False)):
+        entry = {"Metadata": {"KeyId": ONE, **fields}, "BackingKeys": ["37" * 32]}
+        seed.write_text(json.dumps({"Keys": {"Symmetric": {"Aes": [entry]}}}))
+        project.cluster.up("--seed", seed)
+        assert project.kms().describe_key(KeyId=ONE)["KeyMetadata"]["Enabled"] == is_enabled
+        project.kms().disable_key(KeyId=ONE)
+        project.cluster.down()
+
+
 def test_one_edit_can_switch_a_key_and_its_rotation(project):
     seed = project.seed.with_suffix(".yaml")
     for is_enabled, rotates in ((False, False), (True, True), (False, False)):

@@ -10,6 +10,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from harness import clients, settings
 from harness.cluster import Cluster, wait_until
+from harness.emulator_projects import make_records_legacy
 
 HOME = settings.REGIONS[0]
 AES, MAC = (str(uuid.UUID(int=n)) for n in (1, 2))
@@ -80,19 +81,26 @@ def test_an_unchanged_seed_opens_keys_that_have_no_records(cluster):
     assert kms.decrypt(CiphertextBlob=blob)["Plaintext"] == b"x" and kms.list_keys()["Keys"] == keys
 
 
-def test_what_a_client_has_changed_stays_and_is_named(cluster):
+def test_a_setting_that_differs_or_cannot_be_checked_ends_the_start_and_stays(cluster):
     kms = clients.gateway(cluster, HOME)
     kms.untag_resource(KeyId=AES, TagKeys=["team"])
     kms.update_key_description(KeyId=AES, Description="orders")
+    kms.put_key_policy(KeyId=AES, Policy=POLICY.replace('"Effect"', '"Sid": "own", "Effect"'))
     kms.disable_key(KeyId=MAC)
-    done = start(cluster, SEED)
-    assert done.returncode == 0, done.stderr
-    for text in ("its own `tags`", "its own `description`", f"cannot check that key {MAC}"):
-        assert text in done.stderr
-    kms = clients.gateway(cluster, HOME)
-    assert kms.describe_key(KeyId=AES)["KeyMetadata"]["Description"] == "orders"
-    kms.enable_key(KeyId=MAC)
-    assert "`material` has changed" in start(cluster, SEED.replace(TWO, ONE), keeps_records=True).stderr
+    seed = SEED
+    for cause, line in [(f"`{it}`", it) for it in ("description", "policy", "tags")] + [("DisabledException", TWO)]:
+        done = start(cluster, seed)
+        assert done.returncode and cause in done.stderr, done.stderr
+        seed = "\n".join(it for it in seed.splitlines() if line not in it)
+    assert start(cluster, seed).returncode == 0
+    assert clients.gateway(cluster, HOME).describe_key(KeyId=AES)["KeyMetadata"]["Description"] == "orders"
+
+
+def test_a_record_without_aliases_excuses_no_refusal(cluster):
+    make_records_legacy(cluster.data_dir)
+    done = start(cluster, SEED.replace("alias/aes", "alias/aws/s3"), keeps_records=True)
+    assert done.returncode and "NotAuthorizedException" in done.stderr, done.stderr
+    assert start(cluster, SEED, keeps_records=True).returncode == 0
 
 
 def test_a_key_that_differs_from_its_entry_ends_the_start(cluster):

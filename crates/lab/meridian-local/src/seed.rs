@@ -78,7 +78,7 @@ pub struct SeedKey {
     #[serde(skip)]
     rotates: bool,
     #[serde(skip)]
-    is_disabled: bool,
+    is_enabled: Option<bool>,
 }
 
 impl SeedKey {

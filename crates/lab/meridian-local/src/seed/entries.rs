@@ -1,7 +1,10 @@
 //! Decides which key and which record belong to each entry of the file. It does no I/O.
 
 use kms_types::{AliasName, Region};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::LazyLock,
+};
 
 use super::{SeedKey, observed::ObservedCluster, problem::SeedRefusal, record::SeedRecord};
 
@@ -17,11 +20,22 @@ impl SeedEntry<'_> {
     pub(super) fn has_recorded(&self, field: &str) -> bool {
         self.old.is_some_and(|old| old.digests.contains_key(field))
     }
+
+    /// A field that the entry has left out says nothing about the key.
+    pub(super) fn has_recorded_value(&self, field: &str) -> bool {
+        static UNSET: LazyLock<BTreeMap<String, String>> =
+            LazyLock::new(|| SeedKey::default().digests());
+        let digest = self.old.and_then(|old| old.digests.get(field));
+        digest.is_some() && digest != UNSET.get(field)
+    }
 }
 
 /// A reason to take a key for that of an entry without an id. The strongest comes first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum KeyEvidence {
+    RecordedFirstAliasAndSettings,
+    /// The entry has taken the first alias of one that was removed.
+    RecordedAliasAndSettings,
     RecordedFirstAlias,
     RecordedAlias,
     /// The key has not got its first alias yet, or has lost it to another entry.
@@ -111,11 +125,17 @@ pub(super) fn match_keys<'a>(
                 .filter(is_here);
             for old in recorded.filter(|old| old.account == new.account) {
                 if old.entry == new.entry && old.aliases.contains(&old.entry) {
-                    add(KeyEvidence::RecordedFirstAlias, &old.id);
+                    match is_equal(old) {
+                        true => add(KeyEvidence::RecordedFirstAliasAndSettings, &old.id),
+                        false => add(KeyEvidence::RecordedFirstAlias, &old.id),
+                    }
                 } else if old.entry == new.entry {
                     add(KeyEvidence::FormerFirstAlias, &old.id);
                 } else if !taken.contains(&old.entry) && old.aliases.contains(alias) {
-                    add(KeyEvidence::RecordedAlias, &old.id);
+                    match is_equal(old) {
+                        true => add(KeyEvidence::RecordedAliasAndSettings, &old.id),
+                        false => add(KeyEvidence::RecordedAlias, &old.id),
+                    }
                 }
             }
             let Some(target) = target else { continue };
@@ -149,6 +169,7 @@ pub(super) fn match_keys<'a>(
     }
     for SeedEntry { new, old, .. } in entries {
         // The entry may have followed its key to a promoted replica.
-        *old = by_file.get(&new.file()).or(by_id.get(&new.id)).copied();
+        let related = by_id.get(&new.id).filter(|_| new.id.starts_with("mrk-"));
+        *old = by_file.get(&new.file()).or(related).copied();
     }
 }

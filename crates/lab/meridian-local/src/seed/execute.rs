@@ -83,7 +83,7 @@ impl Seeder<'_> {
                     false => (home, "DisableKeyRotation", key_id),
                 }
             }
-            KeyChange::SetEnabled if key.is_disabled => (home, "DisableKey", key_id),
+            KeyChange::SetEnabled if key.is_disabled() => (home, "DisableKey", key_id),
             KeyChange::SetEnabled => (home, "EnableKey", key_id),
             KeyChange::Import => (
                 home,
@@ -207,9 +207,7 @@ fn warn(warning: &SeedWarning) {
 
 fn warn_or_fail(plan: &KeyPlan<'_>, error: CallFailure) -> Result<(), Error> {
     let name = &plan.record.entry;
-    // A legacy record does not show an edit of the aliases, and no client can reserve a name.
-    let is_reserved = error.code == "NotAuthorizedException";
-    if error.status != 400 || !plan.is_unchanged || is_reserved {
+    if error.status != 400 || !plan.is_unchanged {
         return Err(failed(name, error));
     }
     warn(&SeedWarning::Incomplete(name.clone(), error));

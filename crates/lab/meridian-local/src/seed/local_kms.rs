@@ -191,16 +191,17 @@ fn key(id: KeyId, family: &str, entry: &Value) -> Result<SeedKey, KeyProblem> {
     if rotates && (is_external || spec != KeySpec::SymmetricDefault) {
         return Err(KeyProblem::Rotation);
     }
-    let is_disabled = match (
+    let is_enabled = match (
         constant("enabled").as_deref(),
         constant("keystate").as_deref(),
     ) {
-        (None | Some("TRUE"), None | Some("ENABLED")) => false,
-        (None | Some("FALSE"), None | Some("DISABLED")) => true,
+        (None, None) => None,
+        (None | Some("TRUE"), None | Some("ENABLED")) => Some(true),
+        (None | Some("FALSE"), None | Some("DISABLED")) => Some(false),
         _ => return Err(KeyProblem::State),
     };
     Ok(SeedKey {
-        is_disabled,
+        is_enabled,
         id: Some(id.to_string()),
         material: material.map(|it| STANDARD.encode(it)),
         spec: Some(spec.to_string()),
@@ -270,7 +271,7 @@ Keys:
         }];
         for keys in [
             NESTED,
-            "Keys: [{Metadata: {KeyId: '@id', Enabled: true, KeyManager: CUSTOMER}, BackingKeys: [@old, @hex]}]",
+            "Keys: [{Metadata: {KeyId: '@id', KeyManager: CUSTOMER}, BackingKeys: [@old, @hex]}]",
             "Version: 1\nKeys: [{KeyId: @id, Material: {BackingKeys: [@hex]}}]",
             "x-base: &x {KeyId: no, BackingKeys: [@hex]}\nKeys: [{<<: *x, KeyId: @id}]",
         ] {
@@ -362,7 +363,7 @@ Keys:
                         .concat()
                         .join("\n");
                     let Ok(seed) = read(&changed) else { continue };
-                    assert!(name == "Enabled" && seed.keys[0].is_disabled, "{changed}");
+                    assert!(name == "Enabled" && seed.keys[0].is_disabled(), "{changed}");
                     accepted += 1;
                 }
             }

@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    SeedKey,
     entries::{SeedEntry, match_keys},
     observed::{AliasTarget, Observation, ObservedCluster, ObservedKey, has_description},
     record::SeedRecord,
@@ -79,48 +78,47 @@ async fn key(kms: &KmsClient, entry: &SeedEntry<'_>) -> Observation<Option<Obser
         described => described?,
     };
     let has_material = match &key.material {
-        Some(text) if !entry.has_recorded("material") => has_material(kms, text, &metadata).await,
-        _ => Ok(true),
+        Some(text) if !entry.has_recorded_value("material") => {
+            has_material(kms, text, &metadata).await?
+        }
+        _ => true,
     };
-    let other_settings = match entry.has_recorded("tags") {
-        true => Vec::new(),
-        false => other_settings(kms, key, &metadata).await,
-    };
+    let other_setting = other_setting(kms, entry, &metadata).await?;
     Ok(Some(ObservedKey {
         metadata,
         has_material,
-        other_settings,
+        other_setting,
     }))
 }
 
-/// A setting that cannot be read counts as different.
-async fn other_settings(kms: &KmsClient, key: &SeedKey, found: &KeyMetadata) -> Vec<&'static str> {
+async fn other_setting(
+    kms: &KmsClient,
+    entry: &SeedEntry<'_>,
+    found: &KeyMetadata,
+) -> Observation<Option<&'static str>> {
+    let key = entry.key;
     let input = json!({ "KeyId": found.key_id });
-    let tags = list(kms, "ListResourceTags", "Tags", input.clone())
-        .await
-        .unwrap_or_default();
-    let shown = kms.call("GetKeyPolicy", input).await.unwrap_or_default();
-    let parse = |text: &str| serde_json::from_str::<Value>(text).ok();
-    let policy = shown.get("Policy").and_then(Value::as_str).and_then(parse);
-    let fields = [
-        (
-            "description",
-            key.description.is_some()
-                && has_description(found)
-                && key.description != found.description,
-        ),
-        (
-            "policy",
-            key.policy
-                .as_ref()
-                .is_some_and(|text| parse(text) != policy),
-        ),
-        ("tags", key.tag_list().any(|tag| !tags.contains(&tag))),
-    ];
-    fields
-        .into_iter()
-        .filter_map(|(field, differs)| differs.then_some(field))
-        .collect()
+    let is_described = key.description.is_some() && has_description(found);
+    if is_described && !entry.has_recorded("description") && key.description != found.description {
+        return Ok(Some("description"));
+    }
+    if let Some(text) = &key.policy
+        && !entry.has_recorded_value("policy")
+    {
+        let shown = kms.call("GetKeyPolicy", input.clone()).await?;
+        let parse = |text: &str| serde_json::from_str::<Value>(text).ok();
+        if parse(text) != shown.get("Policy").and_then(Value::as_str).and_then(parse) {
+            return Ok(Some("policy"));
+        }
+    }
+    if key.tags.is_empty() || entry.has_recorded_value("tags") {
+        return Ok(None);
+    }
+    let tags = list(kms, "ListResourceTags", "Tags", input).await?;
+    Ok(key
+        .tag_list()
+        .any(|it| !tags.contains(&it))
+        .then_some("tags"))
 }
 
 /// Material cannot be read, so this compares a public key, a MAC or a material id.

@@ -23,9 +23,9 @@ pub(super) struct AliasTarget {
 /// A key, compared with those fields of its entry that no record has.
 pub(super) struct ObservedKey {
     pub metadata: KeyMetadata,
-    pub has_material: Observation<bool>,
-    /// The fields that differ, of those that a client can change.
-    pub other_settings: Vec<&'static str>,
+    pub has_material: bool,
+    /// A field that differs, of those that a client can change.
+    pub other_setting: Option<&'static str>,
 }
 
 impl ObservedCluster {

@@ -7,7 +7,7 @@ use super::{
     entries::SeedEntry,
     observed::{AliasTarget, ObservedCluster, ObservedKey, has_description},
     problem::{SeedRefusal, SeedWarning},
-    record::{ENABLED, ROTATION, SeedRecord},
+    record::{ENABLED, ROTATION, SeedRecord, digest},
 };
 
 /// The fields that only a new key gets.
@@ -84,7 +84,7 @@ pub(super) fn plan<'a>(
         }
         match errors.next().map_or(found.as_ref(), Err) {
             Ok(found) => planner.add(entry, found.as_ref())?,
-            Err(error) if entry.old.is_some_and(|old| is_unchanged(old, &entry.new)) => {
+            Err(error) if is_applied(entry, observed) => {
                 planner.warn(SeedWarning::Incomplete(name, error.clone()));
             }
             Err(error) => return Err(SeedRefusal::Unreadable(name, error.clone())),
@@ -118,8 +118,9 @@ impl<'a> Planner<'a> {
         let old = entry
             .old
             .filter(|old| found.is_some() || old.file() == new.file());
-        let is_unchanged = old.is_some_and(|old| is_unchanged(old, new));
-        let mut record = new.clone();
+        let is_equal = old.is_some_and(|old| is_unchanged(old, new));
+        // A legacy record has neither the aliases nor the account, so it cannot show an edit.
+        let is_unchanged = is_equal && old.is_some_and(|old| !old.is_legacy());
         if let Some(found) = found {
             if let Some(field) = self.conflict(entry, found) {
                 let target = self.observed.alias(&entry.region, &new.entry);
@@ -129,7 +130,7 @@ impl<'a> Planner<'a> {
                 });
                 // Only the alias has led to this key, which is a client's. Earlier releases have
                 // written records of such keys.
-                let is_unrecorded = old.is_none_or(|old| old.is_legacy() && is_unchanged);
+                let is_unrecorded = old.is_none_or(|old| old.is_legacy() && is_equal);
                 if is_unrecorded && !needs_key && target.is_some_and(|target| target.is_updated) {
                     self.warn(SeedWarning::MovedAlias(
                         new.entry.clone(),
@@ -139,19 +140,12 @@ impl<'a> Planner<'a> {
                 }
                 return Err(SeedRefusal::FixedField(field, new.id.clone()));
             }
-            if let Err(error) = &found.has_material {
-                record.digests.remove("material");
-                self.warn(SeedWarning::UncheckedMaterial(
-                    new.id.clone(),
-                    error.clone(),
-                ));
-            }
-            for field in &found.other_settings {
-                self.warn(SeedWarning::OtherSetting(field, new.id.clone()));
-            }
             if let Some(old) = old {
                 self.add_interim(old, Some(new));
             }
+        }
+        if found.is_none() && old.is_some() && entry.key.id.is_none() {
+            self.warn(SeedWarning::Replaced(new.entry.clone()));
         }
         let mut changes = key_changes(entry, found);
         changes.extend(self.alias_changes(entry, old, found.is_some()));
@@ -168,7 +162,7 @@ impl<'a> Planner<'a> {
             entry,
             create: found.is_none().then(|| record_at_creation(entry, old)),
             changes,
-            record,
+            record: new.clone(),
             replaces: old.map(SeedRecord::file),
             primary: found
                 .and_then(|found| found.metadata.primary_region()?.parse().ok())
@@ -222,7 +216,8 @@ impl<'a> Planner<'a> {
             _ => false,
         };
         let edits = FIXED_FIELDS.map(|field| {
-            let differs = entry.has_recorded(field) && is_edited(entry.old, &entry.new, field);
+            let differs =
+                entry.has_recorded_value(field) && is_edited(entry.old, &entry.new, field);
             (field, differs && !is_default(field))
         });
         // The entry may follow its key to a new primary, but it cannot move that.
@@ -240,7 +235,7 @@ impl<'a> Planner<'a> {
                 "Origin",
                 has_origin && metadata.origin.as_deref() != Some(origin),
             ),
-            ("material", found.has_material == Ok(false)),
+            ("material", !found.has_material),
             (
                 "replicas",
                 !key.replicas.is_empty() && metadata.multi_region != Some(true),
@@ -252,6 +247,7 @@ impl<'a> Planner<'a> {
             .into_iter()
             .chain(mismatches)
             .find_map(|(field, differs)| differs.then_some(field))
+            .or(found.other_setting)
     }
 
     fn alias_changes(
@@ -325,16 +321,23 @@ fn key_changes<'a>(entry: &'a SeedEntry<'a>, found: Option<&ObservedKey>) -> Vec
         changes.push(KeyChange::SetRotation);
     }
     // If the material is recorded, a client has deleted it.
-    let was_imported = found.is_some() && entry.has_recorded("material");
+    let was_imported = found.is_some() && entry.has_recorded_value("material");
     let imports = state == "PendingImport" && key.material.is_some() && !was_imported;
     if imports {
         changes.push(KeyChange::Import);
     }
     // A key without material has no such switch.
     let has_switch = state != "PendingImport" || imports;
-    if has_switch && is_edited(old, new, ENABLED) && key.is_disabled != (state == "Disabled") {
+    // The removal of `Enabled: true` does not ask for a key that a client has disabled.
+    let is_dropped = key.is_enabled.is_none()
+        && old.and_then(|old| old.digests.get(ENABLED)) == Some(&digest(&true.into()));
+    if has_switch
+        && !is_dropped
+        && is_edited(old, new, ENABLED)
+        && key.is_disabled() != (state == "Disabled")
+    {
         // The rotation of a disabled key cannot be set.
-        let position = if key.is_disabled { changes.len() } else { 0 };
+        let position = if key.is_disabled() { changes.len() } else { 0 };
         changes.insert(position, KeyChange::SetEnabled);
     }
     let describes = found.is_some_and(|found| match entry.has_recorded("description") {
@@ -382,6 +385,18 @@ fn record_at_creation(entry: &SeedEntry<'_>, old: Option<&SeedRecord>) -> SeedRe
         record.digests.remove(field);
     }
     record
+}
+
+/// Whether an entry whose key cannot be read asks for nothing new.
+fn is_applied(entry: &SeedEntry<'_>, observed: &ObservedCluster) -> bool {
+    let new = &entry.new;
+    let mut aliases = new.regional_aliases();
+    // A legacy record lacks these.
+    let has_rest = !(entry.key.is_disabled() || entry.key.rotates)
+        && aliases.all(|(region, it)| observed.alias(region, it).is_some_and(|it| it.id == new.id));
+    entry
+        .old
+        .is_some_and(|old| is_unchanged(old, new) && (has_rest || !old.is_legacy()))
 }
 
 fn is_edited(old: Option<&SeedRecord>, new: &SeedRecord, field: &str) -> bool {

@@ -13,35 +13,36 @@ pub(super) enum SeedRefusal {
     #[error("{0:?} is not an alias; write `alias/`, and then letters, digits, `/`, `_` or `-`")]
     InvalidAlias(String),
     #[error(
-        "`{0}` has changed for key {1}, which exists and cannot take it; undo the edit, or give the \
-         key another id; {REMEDY}"
+        "`{0}` has changed for key {1}, which exists and cannot take it; make the entry match \
+         the key, or give the entry a new id; {REMEDY}"
     )]
     FixedField(&'static str, String),
-    #[error("key {0} is pending deletion; undo the edit of its entry, or cancel the deletion")]
+    #[error(
+        "key {0} is pending deletion; undo the edit of its entry, which it can take after a start and CancelKeyDeletion"
+    )]
     PendingDeletion(String),
     #[error(
         "key {0} was seeded in account {1}; use that account, or give the key another id; {REMEDY}"
     )]
     OtherAccount(String, String),
-    #[error("cannot read key `{0}` or its aliases: {1}")]
+    #[error(
+        "cannot compare key `{0}` and its aliases with the entry ({1}); start without the seed and \
+         allow that request, or remove the entry; {REMEDY}"
+    )]
     Unreadable(String, CallFailure),
 }
 
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(super) enum SeedWarning {
     #[error(
-        "an earlier start has seeded the key {0}, and this one cannot complete it; it may be \
-         deleted or in another account ({1}); {REMEDY}"
+        "an earlier start has seeded the key {0}, and this one cannot complete it; a client \
+         may have deleted or locked it ({1}); {REMEDY}"
     )]
     Incomplete(String, CallFailure),
-    #[error("key {0} of the seed file is pending deletion; {REMEDY}")]
+    #[error("a client has deleted the key of {0}, so that entry of the seed file gets a new one")]
+    Replaced(String),
+    #[error("key {0} of the seed file is pending deletion; call CancelKeyDeletion, or {REMEDY}")]
     PendingDeletion(String),
     #[error("a client has moved `{0}` in {1} away from its key in the seed file")]
     MovedAlias(String, Region),
-    #[error("key {1} exists, and keeps its own `{0}` instead of the seed file's")]
-    OtherSetting(&'static str, String),
-    #[error(
-        "cannot check that key {0} has the seed file's `material` ({1}); the next start retries"
-    )]
-    UncheckedMaterial(String, CallFailure),
 }

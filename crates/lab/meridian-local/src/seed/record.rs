@@ -58,6 +58,10 @@ impl SeedRecord {
 }
 
 impl SeedKey {
+    pub(super) fn is_disabled(&self) -> bool {
+        self.is_enabled == Some(false)
+    }
+
     pub(super) fn digests(&self) -> BTreeMap<String, String> {
         let fields = [
             ("material", json!(self.material)),
@@ -68,14 +72,19 @@ impl SeedKey {
             ("tags", json!(self.tags)),
         ];
         // Only if set, because legacy records lack them.
-        let flags = [(ENABLED, self.is_disabled), (ROTATION, self.rotates)];
-        let flags = flags.map(|(field, is_set)| is_set.then_some((field, json!(true))));
-        let digest =
-            |value: Value| hex::encode(kms_crypto::sha256(&[value.to_string().as_bytes()]));
+        let flags = [
+            (ENABLED, self.is_enabled),
+            (ROTATION, self.rotates.then_some(true)),
+        ];
+        let flags = flags.map(|(field, value)| Some((field, json!(value?))));
         let all = fields.into_iter().chain(flags.into_iter().flatten());
-        all.map(|(field, value)| (field.to_owned(), digest(value)))
+        all.map(|(field, value)| (field.to_owned(), digest(&value)))
             .collect()
     }
+}
+
+pub(super) fn digest(value: &Value) -> String {
+    hex::encode(kms_crypto::sha256(&[value.to_string().as_bytes()]))
 }
 
 pub(super) fn read_all(dir: &DataDir) -> Result<Vec<SeedRecord>, Error> {

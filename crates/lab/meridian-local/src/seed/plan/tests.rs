@@ -4,7 +4,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::seed::{Seed, SeedKey, entries};
+use crate::seed::{Seed, SeedKey, entries, observed::Observation};
 
 /// A cluster with one Region, in which plans are executed without requests.
 #[derive(Clone, Default)]
@@ -42,10 +42,7 @@ impl Model {
         let mut observed = ObservedCluster::default();
         observed.aliases.insert(region, Ok(aliases.collect()));
         entries::match_keys(&mut entries, &records, &observed);
-        observed.keys = entries
-            .iter()
-            .map(|entry| Ok(self.observe(entry)))
-            .collect();
+        observed.keys = entries.iter().map(|entry| self.observe(entry)).collect();
         let plan = plan(&entries, &records, &observed)?;
         self.warnings = plan.warnings.iter().map(ToString::to_string).collect();
         self.records
@@ -57,8 +54,17 @@ impl Model {
             .collect())
     }
 
-    fn observe(&self, entry: &SeedEntry<'_>) -> Option<ObservedKey> {
-        let key = self.keys.get(&entry.new.id)?;
+    fn observe(&self, entry: &SeedEntry<'_>) -> Observation<Option<ObservedKey>> {
+        let Some(key) = self.keys.get(&entry.new.id) else {
+            return Ok(None);
+        };
+        if self.state == Some("Locked") {
+            return Err(CallFailure {
+                status: 400,
+                code: "AccessDeniedException".into(),
+                message: String::new(),
+            });
+        }
         let metadata = json!({ "KeyMetadata": {
             "KeyId": entry.new.id,
             "Arn": "",
@@ -66,21 +72,13 @@ impl Model {
             "KeySpec": key.spec.as_deref().unwrap_or("SYMMETRIC_DEFAULT"),
             "Origin": "AWS_KMS",
         }});
-        let has_material = match &entry.key.material {
-            Some(_) if entry.has_recorded("material") => Ok(true),
-            Some(_) if self.state == Some("Disabled") => Err(CallFailure {
-                status: 400,
-                code: "DisabledException".into(),
-                message: String::new(),
-            }),
-            Some(_) => Ok(entry.key.material == key.material),
-            None => Ok(true),
-        };
-        Some(ObservedKey {
+        let is_compared = entry.key.material.is_some() && !entry.has_recorded_value("material");
+        let has_other_tags = !entry.has_recorded_value("tags") && entry.key.tags != key.tags;
+        Ok(Some(ObservedKey {
             metadata: KeyMetadata::parse(&metadata).unwrap(),
-            has_material,
-            other_settings: Vec::new(),
-        })
+            has_material: !is_compared || entry.key.material == key.material,
+            other_setting: has_other_tags.then_some("tags"),
+        }))
     }
 
     fn execute(&mut self, mut plan: KeyPlan<'_>) -> Vec<String> {
@@ -131,7 +129,11 @@ fn a_key_without_a_record_is_refused_only_if_it_differs() {
     let file = "id='k'; aliases=['alias/a']; spec='HMAC_256'; material='one'; tags={a='b'}";
     let mut model = Model::seeded(file);
     model.records.clear();
-    for (field, from, to) in [("material", "one", "two"), ("spec", "256", "512")] {
+    for (field, from, to) in [
+        ("material", "one", "two"),
+        ("spec", "256", "512"),
+        ("tags", "'b'", "'c'"),
+    ] {
         let refusal = SeedRefusal::FixedField(field, "k".into());
         assert_eq!(model.start(&file.replace(from, to)), Err(refusal));
     }
@@ -140,15 +142,42 @@ fn a_key_without_a_record_is_refused_only_if_it_differs() {
 }
 
 #[test]
-fn material_that_cannot_be_checked_warns_and_is_checked_at_the_next_start() {
+fn a_field_that_was_left_out_is_compared_with_the_key_when_it_returns() {
     let mut model = Model::seeded("id='k'; material='one'");
     model.records.clear();
-    model.state = Some("Disabled");
-    assert_eq!(model.start("id='k'; material='two'").unwrap(), NOTHING);
-    assert!(model.warnings[0].starts_with("cannot check"));
-    model.state = None;
+    model.start("id='k'").unwrap();
     assert!(model.start("id='k'; material='two'").is_err());
-    assert!(model.start("id='k'; material='one'").is_ok());
+    assert_eq!(model.start("id='k'; material='one'").unwrap(), NOTHING);
+}
+
+#[test]
+fn a_legacy_record_excuses_no_missing_alias_and_no_record_no_locked_key() {
+    for state in ["Locked", "PendingDeletion"] {
+        let file = "id='k'; aliases=['alias/a']";
+        let mut model = Model::seeded(file);
+        model.state = Some(state);
+        model.records.get_mut("k").unwrap().account.clear();
+        assert!(
+            model
+                .start("id='k'; aliases=['alias/a', 'alias/b']")
+                .is_err()
+        );
+        assert_eq!(model.start(file).unwrap(), NOTHING);
+        model.records.clear();
+        assert_eq!(model.start(file).is_err(), state == "Locked");
+    }
+}
+
+#[test]
+fn a_legacy_record_of_a_clients_key_does_not_make_it_the_entrys() {
+    let file = "aliases=['alias/a']; spec='HMAC_256'";
+    let mut model = Model::seeded(file);
+    model.keys.insert("clients".into(), SeedKey::default());
+    model.move_alias("alias/a", "clients");
+    let record = model.records.get_mut("drawn0").unwrap();
+    (record.id, record.account) = ("clients".into(), String::new());
+    assert_eq!(model.start(file).unwrap(), NOTHING);
+    assert!(model.warnings[0].starts_with("a client has moved"));
 }
 
 #[test]
@@ -265,6 +294,24 @@ fn without_records_any_untouched_alias_finds_the_key() {
         assert_eq!(model.aliases["alias/b"].0, "drawn0");
         assert_eq!(model.aliases["alias/a"].0 == "clients", is_moved);
     }
+}
+
+#[test]
+fn of_two_merged_entries_the_one_whose_settings_remain_keeps_its_key() {
+    let mut model = Model::seeded("aliases=['alias/a']\naliases=['alias/b']; material='two'");
+    let merged = "aliases=['alias/a', 'alias/b']; material='two'";
+    assert_eq!(model.start(merged).unwrap(), ["MoveAlias"]);
+    assert_eq!(model.aliases["alias/a"].0, "drawn1");
+    assert_eq!(model.start(merged).unwrap(), NOTHING);
+}
+
+#[test]
+fn a_new_key_in_the_place_of_a_deleted_one_is_announced() {
+    let mut model = Model::seeded("aliases=['alias/a']");
+    model.keys.clear();
+    model.aliases.clear();
+    model.start("aliases=['alias/a']").unwrap();
+    assert!(model.warnings[0].contains("gets a new one"));
 }
 
 #[test]
