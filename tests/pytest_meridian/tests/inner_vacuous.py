@@ -13,14 +13,13 @@ from unittest import mock
 
 import boto3
 import pytest
-from botocore.config import Config
 from pytest_meridian import Chaos, Cluster
 
 CHILD = [sys.executable, "-c", "import boto3; boto3.client('kms').list_keys()"]
 EARLY = boto3.client("kms")
 with mock.patch.dict(os.environ, AWS_REGION="eu-west-1"):
     IMPORTED_REGION = os.environ["AWS_REGION"]
-FALLBACK = boto3.client("kms", os.environ.get("AWS_REGION", "eu-west-1"))
+cached_client = functools.cache(lambda: boto3.client("kms"))
 
 
 def create_direct_client() -> Any:
@@ -55,7 +54,7 @@ APPLICATIONS = {
 
 @pytest.mark.parametrize("application", APPLICATIONS)
 def test_the_displaced_region(kms_chaos: Chaos, application: str) -> None:
-    """Set AWS_DEFAULT_REGION"""
+    """first in `meridian_regions`"""
     kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
     APPLICATIONS[application]()
 
@@ -80,15 +79,9 @@ def test_that_permission_ends_with_its_test(kms_chaos: Chaos) -> None:
     APPLICATIONS["lower"]()
 
 
-def test_a_program_that_calls_both_regions(kms_chaos: Chaos) -> None:
-    kms_chaos.isolate("eu-west-1")
-    APPLICATIONS["lower"]()
-    call_in(IMPORTED_REGION.lower())
-
-
 @pytest.mark.parametrize("observer", ["test", "child", "pool"])
 def test_a_look_at_the_faulted_region_excuses_no_program(kms_chaos: Chaos, observer: str) -> None:
-    """Set AWS_DEFAULT_REGION"""
+    """first in `meridian_regions`"""
     kms_chaos.fail_calls(region="eu-west-1", delay_ms=1)
     if observer == "child":
         call_in_child(IMPORTED_REGION)
@@ -101,22 +94,10 @@ def test_a_look_at_the_faulted_region_excuses_no_program(kms_chaos: Chaos, obser
 
 
 def test_a_milder_fault_in_the_other_region_excuses_nothing(kms_chaos: Chaos) -> None:
-    """Set AWS_DEFAULT_REGION"""
+    """first in `meridian_regions`"""
     kms_chaos.delay("us-east-1", "eu-west-1", 1)
     kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
     EARLY.list_keys()
-
-
-def test_a_child_that_fails_over(kms_chaos: Chaos) -> None:
-    kms_chaos.fail_calls(region="eu-west-1", error="NotFoundException")
-    assert subprocess.call(CHILD, env=os.environ | {"AWS_DEFAULT_REGION": "eu-west-1"})
-    APPLICATIONS["child"]()
-
-
-def test_a_child_that_calls_both_regions(kms_chaos: Chaos) -> None:
-    kms_chaos.isolate("eu-west-1")
-    call_in_child("eu-west-1", "us-east-1")
-    kms_chaos.heal()
 
 
 def test_a_child_before_the_fault(kms_chaos: Chaos, kms_client: Any) -> None:
@@ -146,59 +127,37 @@ def test_the_tests_request_under_another_fault_excuses_nothing(kms_chaos: Chaos,
     kms_client("eu-west-1").list_keys()
 
 
-def test_literals_in_a_tuple(kms_chaos: Chaos) -> None:
-    kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
-    for service, region in (("kms", "eu-west-1"),):
-        boto3.client(service, region).list_keys()
+@pytest.mark.parametrize("faulted", ["us-east-1", "eu-west-1"])
+@pytest.mark.parametrize("checker", [call_in, call_in_child])
+def test_neither_a_health_check_nor_a_literal_excuses_a_program(kms_chaos: Chaos, faulted: str, checker: Any) -> None:
+    """first in `meridian_regions`"""
+    clients = {"us-east-1": boto3.client("kms", "us-east-1"), "eu-west-1": boto3.client("kms", "eu-west-1")}
+    kms_chaos.fail_calls(region=faulted, delay_ms=1)
+    checker(faulted)
+    clients[IMPORTED_REGION if faulted == "us-east-1" else os.environ["AWS_REGION"]].list_keys()
 
 
-def test_a_literal_in_a_thread(kms_chaos: Chaos) -> None:
-    kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
-    with ThreadPoolExecutor() as pool:
-        pool.submit(boto3.client("kms", "eu-west-1").list_keys).result()
-        pool.submit(boto3.client, "kms", "eu-west-1").result().list_keys()
-
-
-@pytest.fixture
-def replica(kms_env: Any) -> Any:
-    return boto3.client("kms", region_name="eu-west-1")
-
-
-def test_a_literal_in_a_fixture(kms_chaos: Chaos, replica: Any) -> None:
-    kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
-    assert type(replica.meta.region_name) is str
-    replica.list_keys()
-
-
-def test_a_literal_that_stood_in_for_a_variable(kms_chaos: Chaos) -> None:
-    """Set AWS_DEFAULT_REGION"""
-    kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
-    FALLBACK.list_keys()
-
-
-@pytest.mark.parametrize("has_own_client", [False, True])
-def test_the_documented_example(kms_cluster: Cluster, kms_client: Any, kms_chaos: Chaos, has_own_client: bool) -> None:
-    client = functools.partial(boto3.client, "kms") if has_own_client else kms_client
-    key = kms_cluster.multi_region_key("us-east-1", "eu-west-1")
-    ciphertext = client("us-east-1").encrypt(KeyId=key, Plaintext=b"hello")["CiphertextBlob"]
-    kms_chaos.kill("us-east-1")
-    assert client("eu-west-1").decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"hello"
+@pytest.mark.parametrize("faulted", ["us-east-1", "eu-west-1"])
+def test_the_plugins_clients_have_no_default(kms_client: Any, kms_chaos: Chaos, faulted: str) -> None:
+    kms_chaos.fail_calls(region=faulted, delay_ms=1)
+    for region in ("us-east-1", "eu-west-1"):
+        kms_client(region).list_keys()
 
 
 def test_a_region_that_was_computed_at_import(kms_chaos: Chaos) -> None:
-    """Set AWS_DEFAULT_REGION"""
+    """first in `meridian_regions`"""
     kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
     boto3.client("kms", IMPORTED_REGION.lower()).list_keys()
 
 
 def test_an_early_client_has_the_shells_region(kms_chaos: Chaos) -> None:
-    """Set AWS_DEFAULT_REGION"""
+    """first in `meridian_regions`"""
     kms_chaos.kill("us-east-1")
     EARLY.list_keys()
 
 
 def test_a_region_that_was_read_at_import(kms_chaos: Chaos, kms_client: Any) -> None:
-    """Set AWS_DEFAULT_REGION"""
+    """first in `meridian_regions`"""
     kms_chaos.fail_calls(region="us-east-1", error="NotFoundException")
     with pytest.raises(Exception, match="NotFound"):
         kms_client().list_keys()
@@ -207,7 +166,7 @@ def test_a_region_that_was_read_at_import(kms_chaos: Chaos, kms_client: Any) -> 
 
 @pytest.mark.parametrize("probe", ["default", "plugin"])
 def test_the_tests_own_requests_excuse_nothing(kms_chaos: Chaos, kms_client: Any, probe: str) -> None:
-    """Set AWS_DEFAULT_REGION"""
+    """first in `meridian_regions`"""
     boto3.client("kms", "us-east-1").create_key()
     kms_chaos.fail_calls(region="us-east-1", error="NotFoundException")
     with pytest.raises(Exception, match="NotFound"):
@@ -216,46 +175,17 @@ def test_the_tests_own_requests_excuse_nothing(kms_chaos: Chaos, kms_client: Any
 
 
 def test_the_region_of_another_client(kms_chaos: Chaos) -> None:
-    """Set AWS_DEFAULT_REGION"""
+    """first in `meridian_regions`"""
     kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
     boto3.client("kms", boto3.client("sts").meta.region_name).list_keys()
 
 
 def test_a_choice_that_was_undone(kms_chaos: Chaos) -> None:
-    """Set AWS_DEFAULT_REGION"""
+    """first in `meridian_regions`"""
     with mock.patch.dict(os.environ, AWS_REGION="ap-south-1"):
         assert os.environ.copy()
     kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
     EARLY.list_keys()
-
-
-def test_a_failover_to_that_region(kms_chaos: Chaos) -> None:
-    kms_chaos.fail_calls(region="us-east-1", error="NotFoundException")
-    with pytest.raises(Exception, match="NotFound"):
-        boto3.client("kms", "us-east-1").list_keys()
-    boto3.client("kms", IMPORTED_REGION).list_keys()
-
-
-def test_the_same_region_by_choice(kms_chaos: Chaos, kms_client: Any) -> None:
-    assert type(IMPORTED_REGION) is str
-    kms_chaos.fail_calls(region="us-east-1", silence=True, may_miss=True)
-    boto3.client("kms", "eu-west-1").list_keys()
-    kms_client(IMPORTED_REGION).list_keys()
-
-
-def test_explicit_regions(kms_chaos: Chaos, kms_client: Any) -> None:
-    kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
-    assert dict(os.environ)
-    boto3.client("kms", "us-east-1").list_keys()
-    kms_client().list_keys()
-
-
-def test_a_failover_after_a_scan_of_the_environment(kms_chaos: Chaos) -> None:
-    assert dict(os.environ)
-    kms_chaos.kill("eu-west-1")
-    with pytest.raises(Exception, match="ServiceUnavailable"):
-        boto3.client("kms", "eu-west-1", config=Config(retries={"max_attempts": 0})).list_keys()
-    boto3.client("kms", "us-east-1").list_keys()
 
 
 def test_a_chosen_default(kms_chaos: Chaos, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -263,6 +193,25 @@ def test_a_chosen_default(kms_chaos: Chaos, monkeypatch: pytest.MonkeyPatch) -> 
     kms_chaos.fail_calls(region="eu-west-1", error="NotFoundException")
     with pytest.raises(Exception, match="NotFound"):
         boto3.client("kms", dict(os.environ)["AWS_DEFAULT_REGION"]).list_keys()
+
+
+@pytest.mark.parametrize("application", ["variable", "child"])
+def test_a_choice_in_one_variable(kms_chaos: Chaos, monkeypatch: pytest.MonkeyPatch, application: str) -> None:
+    """first in `meridian_regions`"""
+    monkeypatch.setenv("AWS_DEFAULT_REGION", "eu-west-1")
+    kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
+    call_in_child("us-east-1") if application == "child" else APPLICATIONS[application]()
+
+
+@pytest.mark.parametrize("turn", range(2))
+def test_a_client_from_an_earlier_test(kms_chaos: Chaos, monkeypatch: pytest.MonkeyPatch, turn: int) -> None:
+    """tested nothing"""
+    if turn == 0:
+        cached_client()
+    for name in ("AWS_DEFAULT_REGION", "AWS_REGION"):
+        monkeypatch.setenv(name, "eu-west-1")
+    kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
+    cached_client().list_keys()
 
 
 def test_a_fault_that_has_ended_is_forgotten(kms_env: Any) -> None:
@@ -317,5 +266,5 @@ def outage(kms_cluster: Cluster, request: pytest.FixtureRequest) -> Iterator[Non
 
 @pytest.mark.parametrize("turn", range(2))
 def test_each_test_that_shares_a_fault(outage: None, turn: int) -> None:
-    """Set AWS_DEFAULT_REGION"""
+    """first in `meridian_regions`"""
     EARLY.list_keys()

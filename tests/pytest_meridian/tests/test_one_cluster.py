@@ -4,6 +4,7 @@ import ast
 import os
 import pathlib
 import socketserver
+import sys
 import threading
 import xml.etree.ElementTree
 
@@ -504,6 +505,81 @@ def test_reused_workers_and_children_follow_the_running_test(pytester, pools, aw
 def test_a_fault_that_has_tested_nothing_fails_its_test(pytester, aws):
     run_inner(pytester, "inner_vacuous.py")
     assert aws == []
+
+
+@pytest.mark.parametrize("variables", [[], ["AWS_REGION", "AWS_DEFAULT_REGION"]])
+def test_a_failover_to_the_users_region_passes_unless_the_program_may_have_read_that(
+    pytester, aws, monkeypatch, variables
+):
+    for name in variables:
+        monkeypatch.setenv(name, "eu-west-1")
+    pytester.makepyfile(app="import boto3; REGION = boto3.Session().region_name")
+    pytester.makepyfile(
+        """
+        import boto3, pytest, subprocess, sys
+
+        def test_failover(kms_cluster, kms_chaos):
+            kms_cluster.multi_region_key("us-east-1", "eu-west-1")
+            kms_chaos.fail_calls(region="us-east-1", error="NotFoundException")
+            with pytest.raises(Exception, match="NotFound"):
+                boto3.client("kms").list_keys()
+            boto3.client("kms", "eu-west-1").list_keys()
+            subprocess.check_call([sys.executable, "-c", "import boto3; boto3.client('kms', 'eu-west-1').list_keys()"])
+        """
+    )
+    regions = "--meridian-regions=us-east-1,eu-west-1"
+    assert failures(pytester, regions, "-n", "1") == failures(pytester, regions) == {"test_failover": None}
+    assert pytester.run(pathlib.Path(sys.executable).with_name("pytest"), regions).ret == 0
+    # Such a plugin is imported before this one.
+    assert "app.py" in failures(pytester, regions, "-p", "app")["test_failover"]
+    pytester.makeconftest("import app")
+    assert "app.py:1" in failures(pytester, regions)["test_failover"]
+
+
+def test_an_outage_that_misses_the_program_is_an_error_in_a_clean_shell(pytester, aws, monkeypatch, tmp_path):
+    monkeypatch.delenv("AWS_PROFILE")
+    pytester.makepyfile(
+        """
+        import boto3, os, subprocess, sys
+
+        EARLY = boto3.Session(profile_name="work").client("kms")
+
+        def test_unaffected(kms_chaos):
+            kms_chaos.kill("eu-west-1")
+            boto3.client("kms").list_keys()
+
+        def test_child(kms_chaos):
+            kms_chaos.kill("eu-west-1")
+            subprocess.check_call([sys.executable, "-c", "import boto3; boto3.client('kms').list_keys()"])
+
+        def test_fallback(kms_chaos):
+            kms_chaos.kill("eu-west-1")
+            boto3.client("kms", os.getenv("AWS_REGION", "eu-west-1")).list_keys()
+
+        def test_earlier_default(kms_chaos):
+            kms_chaos.kill("us-east-1")
+            EARLY.list_keys()
+        """
+    )
+    results = failures(pytester, "--meridian-regions=us-east-1,eu-west-1")
+    assert results.pop("test_unaffected") is None
+    assert ["allow_unused" in (failure or "") for failure in results.values()] == [True] * 3, results
+
+
+def test_a_failover_from_the_tests_own_default_passes(pytester, aws):
+    pytester.makepyfile(
+        """
+        import boto3, pytest
+
+        def test_failover(kms_chaos, monkeypatch):
+            monkeypatch.setenv("AWS_DEFAULT_REGION", "eu-west-1")
+            kms_chaos.fail_calls(region="eu-west-1", error="NotFoundException")
+            with pytest.raises(Exception, match="NotFound"):
+                boto3.client("kms").list_keys()
+            boto3.client("kms", "us-east-1").list_keys()
+        """
+    )
+    assert failures(pytester, "--meridian-regions=us-east-1,eu-west-1") == {"test_failover": None}
 
 
 def test_a_fault_in_the_region_of_a_variable_or_a_profile_has_tested_nothing(pytester, aws, monkeypatch, tmp_path):

@@ -8,7 +8,7 @@ import pathlib
 import re
 import sys
 import tempfile
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import botocore.session
 
@@ -18,6 +18,12 @@ if TYPE_CHECKING:
     from pytest_meridian.cluster import Cluster
 
 FAULT_TIMEOUT_S = 30
+
+
+class FaultTarget(NamedTuple):
+    regions: frozenset[str]
+    #: Whether they are down as a whole.
+    is_outage: bool
 
 
 def regions_named(*arguments: str) -> set[str]:
@@ -56,7 +62,7 @@ class Chaos:
         return injected.get("id")
 
     def allow_unused(self, region: str) -> None:
-        """Lets the test pass although its program never calls `region`, a default Region with a fault."""
+        """Lets the test pass although a fault in `region` may have missed its program."""
         self.cluster.allowed_unused_regions.add(region)
 
     def hits(self, fault_id: int) -> int | None:
@@ -238,9 +244,6 @@ class Chaos:
 
     def _inject(self, fault: str, *arguments: str) -> dict[str, Any]:
         self._add_regions(*arguments)
-        if regions_named(*arguments) and not self.cluster.fault_periods:
-            # A running child may meet the fault before the command returns.
-            self.cluster.begin_fault_period()
         injected = self.cluster.command("local", fault, *arguments)
         self.fault_ids += [injected["id"]] if "id" in injected else []
         return injected

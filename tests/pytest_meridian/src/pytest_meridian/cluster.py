@@ -24,7 +24,7 @@ import botocore.session
 from botocore.config import Config
 
 from pytest_meridian import binary
-from pytest_meridian.chaos import Chaos, regions_named
+from pytest_meridian.chaos import Chaos, FaultTarget, regions_named
 from pytest_meridian.redirect import PluginRegion
 from pytest_meridian.roles import assume_new_role
 from pytest_meridian.sessions import CachingLoader
@@ -32,7 +32,6 @@ from pytest_meridian.waiting import wait_until
 
 REGIONS = ("us-east-1", "eu-west-1", "ap-southeast-2")
 CREDENTIALS = {"aws_access_key_id": "test", "aws_secret_access_key": "test"}
-HEALING_COMMANDS = ("heal", "start", "resume", "disk-free", "skew")
 KEPT_LINES = 200
 END_TIMEOUT_S = 30
 READY_TIMEOUT_S = 90
@@ -82,12 +81,12 @@ class Cluster:
         #: The ids of the faults that a request must have matched when the test ends.
         self.unchecked_faults: list[int] = []
         #: The Regions that each of the test's faults names.
-        self.fault_targets: set[frozenset[str]] = set()
-        #: From the first of those faults on: the id of a call, and the Regions under a lasting fault after it.
-        self.fault_periods: list[tuple[int, set[str]]] = []
+        self.fault_targets: set[FaultTarget] = set()
+        #: The id of the last call before the first of those faults.
+        self.last_call_before_faults: int | None = None
         #: The Regions whose faults the test's program need not meet.
         self.allowed_unused_regions: set[str] = set()
-        self._regions_by_fault: dict[int, set[str]] = {}
+        self._targets_by_fault: dict[int, FaultTarget] = {}
         #: For each fault, how many of its matches were requests of the plugin's own helpers.
         self.helper_matches: collections.Counter[int] = collections.Counter()
         self.chaos = Chaos(self)
@@ -190,23 +189,23 @@ class Cluster:
         self.chaos = Chaos(self)
         return self.chaos
 
-    @property
-    def faulted_regions(self) -> set[str]:
-        return set().union(*self.fault_targets)
+    def note_faults_in_force(self) -> None:
+        """Counts those of a wider fixture among the test's."""
+        faults = self.control("GET", "/v1/faults?all=true")["faults"] if self._targets_by_fault else []
+        active = {fault["id"] for fault in faults if fault["active"]}
+        if targets := {target for fault, target in self._targets_by_fault.items() if fault in active}:
+            self.fault_targets |= targets
+            self.begin_faults()
 
-    def targets_in_force(self, only_lasting: bool = False) -> set[frozenset[str]]:
-        """The Regions named by each fault that is still in force. A lasting fault does not end by itself."""
-        faults = self.control("GET", "/v1/faults?all=true")["faults"] if self._regions_by_fault else []
-        faults = [fault for fault in faults if not (only_lasting and (fault.get("times") or fault.get("for_ms")))]
-        return {frozenset(self._regions_by_fault.get(fault["id"], ())) for fault in faults if fault["active"]}
-
-    def regions_under_fault(self, only_lasting: bool = False) -> set[str]:
-        return set().union(*self.targets_in_force(only_lasting))
-
-    def begin_fault_period(self) -> None:
+    def begin_faults(self) -> None:
         """Counts in call ids, because the test may have frozen this process's clock."""
-        last_id = max((call["id"] for call in self.calls()), default=0)
-        self.fault_periods.append((last_id, self.regions_under_fault(only_lasting=True)))
+        if self.last_call_before_faults is None:
+            self.last_call_before_faults = max((call["id"] for call in self.calls()), default=0)
+
+    def forget_faults(self) -> None:
+        self.fault_targets.clear()
+        self.last_call_before_faults = None
+        self.allowed_unused_regions.clear()
 
     def status(self) -> dict:
         """What `meridian local status` says of every Region and node."""
@@ -296,10 +295,8 @@ class Cluster:
         """Returns to the snapshot. Later keys, faults and time are discarded."""
         self.control("POST", "/v1/reset")
         self._may_lack_regions = True
-        self.fault_targets.clear()
-        self.fault_periods.clear()
-        self.allowed_unused_regions.clear()
-        self._regions_by_fault.clear()
+        self.forget_faults()
+        self._targets_by_fault.clear()
 
     def control(self, method: str, path: str) -> dict:
         """The JSON response of the control API, which needs no process."""
@@ -327,15 +324,15 @@ class Cluster:
         if done.returncode != 0:
             raise ClusterError(f"`meridian {' '.join(map(str, arguments))}` failed\n{done.stdout}{done.stderr}".rstrip())
         answer = json.loads(done.stdout)
-        is_fault = arguments[0] == "local" and "id" in answer and "seed" in answer
-        if is_fault:
-            self._regions_by_fault[answer["id"]] = regions_named(*arguments)
-            self.fault_targets.add(frozenset(regions_named(*arguments)))
+        if arguments[0] == "local" and "id" in answer and "seed" in answer:
+            if regions := frozenset(regions_named(*arguments)):
+                self.begin_faults()
+                is_outage = arguments[1] in ("kill", "stop", "pause") and regions.issubset(arguments)
+                self._targets_by_fault[answer["id"]] = FaultTarget(regions, is_outage)
+                self.fault_targets.add(FaultTarget(regions, is_outage))
             # Ids start again after a reset.
             del self.helper_matches[answer["id"]]
             self.unchecked_faults += [answer["id"]] if arguments[1] == "fail-calls" else []
-        if self.faulted_regions and (is_fault or (arguments[0] == "local" and arguments[1] in HEALING_COMMANDS)):
-            self.begin_fault_period()
         return answer
 
     @contextlib.contextmanager

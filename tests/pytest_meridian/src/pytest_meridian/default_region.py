@@ -1,72 +1,48 @@
-"""Finds a test whose fault has missed the program, because the two disagree about the default Region.
+"""Finds a test whose fault may have missed the program, because the two disagree about the default Region.
 
 The plugin replaces the user's default Region with the cluster's, but code that ran before the test has seen the user's.
-A program may compute its Region from either in any way, so every request to one of them is suspect.
+A program may compute its Region from either in any way, and no request shows which one it took.
 """
 
 import collections
-import enum
 import os
-import sys
-import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from typing import NamedTuple
 
+from pytest_meridian import region_reads
+from pytest_meridian.chaos import FaultTarget
 from pytest_meridian.cluster import Cluster
 from pytest_meridian.profiles import Profiles
-from pytest_meridian.redirect import REGION_VARIABLES, ImplicitRegion, LiteralRegion, PluginRegion
-
-SDK_PACKAGES = ("botocore", "aiobotocore", "pytest_meridian")
-TEST_FUNCTION, CHILD = "a test function", "a child process"
+from pytest_meridian.redirect import REGION_VARIABLES, PluginRegion
 
 
-class RegionSource(enum.Enum):
-    #: The client was created without a Region.
-    DEFAULT = enum.auto()
-    #: The test's code has spelled it out.
-    LITERAL = enum.auto()
-    UNKNOWN = enum.auto()
+class RegionEvidence(NamedTuple):
+    """What a test and its program may take for the default Region."""
 
+    #: The Regions that the test may.
+    defaults: Set[str]
+    #: Those of them that the program may have read.
+    read: Set[str]
+    #: Every Region that some code has read as a default, as in an earlier test.
+    ever_read: Set[str]
+    #: The cluster's, if its variables may have overridden the program's own choice of any Region.
+    overriding: Set[str]
+    called: Set[str]
 
-class ProgramRequest(NamedTuple):
-    """A KMS request after the test's first fault, from a client that is not the plugin's."""
+    def missed(self, fault: FaultTarget) -> set[tuple[str, str]]:
+        """Pairs each faulted Region with another that the program has called, and may have taken instead."""
 
-    region: str
-    source: RegionSource
-    #: Whether a fault of that Region was in force.
-    is_under_fault: bool
-    #: The file that has called the SDK, `TEST_FUNCTION` or `CHILD`.
-    sender: str
+        def rivals(target: str) -> Set[str]:
+            is_unmet = fault.is_outage and target not in self.called
+            if target in self.defaults:
+                return self.read | self.ever_read if is_unmet else self.read
+            return self.overriding if is_unmet else set()
 
-
-def missed_faults(
-    faulted: set[str], defaults: set[str], chosen: set[str], requests: set[ProgramRequest]
-) -> set[tuple[str, str]]:
-    """Pairs each faulted default Region that the program has avoided with the one that it may have taken instead.
-
-    `defaults` are those of the user and of the cluster, and `chosen` those that the test has put in the variables."""
-
-    def is_suspect(request: ProgramRequest) -> bool:
-        may_be_default = request.source is RegionSource.UNKNOWN and request.region in defaults
-        return (may_be_default or request.source is RegionSource.DEFAULT) and request.region not in faulted | chosen
-
-    def is_failover(target: str, request: ProgramRequest) -> bool:
-        # A test may call the Region itself, only to see that it is down.
-        own = (other for other in requests if request.sender in (other.sender, TEST_FUNCTION))
-        sources = {other.source for other in own if other.region == target and other.is_under_fault}
-        # Two clients without a Region disagree only because the plugin has replaced the default.
-        return RegionSource.UNKNOWN in sources if request.source is RegionSource.DEFAULT else bool(sources)
-
-    return {
-        (target, request.region)
-        for target in faulted & (defaults | chosen)
-        for request in requests
-        if is_suspect(request) and not is_failover(target, request)
-    }
+        return {(target, it) for target in fault.regions for it in (rivals(target) & self.called) - fault.regions}
 
 
 class DefaultRegion:
-    """Collects the arguments of `missed_faults`."""
+    """Collects the `RegionEvidence` of a test."""
 
     def __init__(self, profiles: Profiles, clusters: Callable[[], list[Cluster]]) -> None:
         self._profiles = profiles
@@ -74,10 +50,10 @@ class DefaultRegion:
         # These would choose the default Region without the plugin.
         self._displaced_regions: set[str] = set()
         self._displaced_profiles: set[str] = set()
-        #: The KMS requests of this process since the first fault, by Region and by whether it was under a fault.
-        self.sent: collections.Counter[tuple[str, bool]] = collections.Counter()
-        self._requests: set[ProgramRequest] = set()
-        # The variables' values during those requests, because the test may restore them before it ends.
+        #: The number of KMS requests that this process has sent to each Region since the first fault.
+        self.sent: collections.Counter[str] = collections.Counter()
+        self._called: set[str] = set()
+        # The variables' values during the requests, because the test may restore them before it ends.
         self._variable_regions: set[str] = set()
 
     def note_displaced(self) -> None:
@@ -87,70 +63,54 @@ class DefaultRegion:
             self._displaced_profiles.add(os.getenv("AWS_DEFAULT_PROFILE") or os.getenv("AWS_PROFILE") or "default")
 
     def note_request(self, region: str) -> None:
-        for cluster in self._clusters():
-            if not cluster.fault_periods:
-                continue
-            is_under_fault = region in cluster.faulted_regions and region in cluster.regions_under_fault()
-            self.sent[region, is_under_fault] += 1
-            if not isinstance(region, PluginRegion):
-                self._requests.add(ProgramRequest(region, _source(region), is_under_fault, _sender()))
-                self._variable_regions |= _variable_regions()
+        if all(cluster.last_call_before_faults is None for cluster in self._clusters()):
+            return
+        self.sent[region] += 1
+        if not isinstance(region, PluginRegion):
+            self._called.add(region)
+            self._variable_regions |= _variable_regions()
 
     def forget(self) -> None:
         self.sent.clear()
-        self._requests.clear()
+        self._called.clear()
         self._variable_regions.clear()
 
     def problems(self, cluster: Cluster) -> list[str]:
-        if not cluster.faulted_regions:
+        if not cluster.fault_targets:
             return []
         default = cluster.variables["AWS_REGION"]
-        defaults = {default, *self._displaced_regions, *self._profiles.regions(self._displaced_profiles)}
+        user = (self._displaced_regions | self._profiles.regions(self._displaced_profiles)) - {default}
         chosen = (self._variable_regions | _variable_regions()) - {default}
-        if cluster.faulted_regions.isdisjoint(defaults | chosen):
-            return []
-        requests = self._requests | self._requests_of_children(cluster)
+        by_children = self._called_by_children(cluster)
+        child = "a child process" if default in by_children else None
+        overrider = child or region_reads.variable_readers.get(default)
+        readers = region_reads.readers | {region: region_reads.reader_of(region) for region in user}
+        readers[default] = overrider or readers.get(default)
+        read = set(filter(readers.get, readers)) - chosen
+        evidence = RegionEvidence(
+            defaults={default} | user | chosen,
+            read=read & ({default} | user),
+            ever_read=read,
+            overriding={default} if overrider else set(),
+            called=self._called | by_children,
+        )
         # One by one, or a mild fault in one default Region would hide that the program has missed another.
-        missed = {it for one in cluster.fault_targets for it in missed_faults(set(one), defaults, chosen, requests)}
+        missed = {it for fault in cluster.fault_targets for it in evidence.missed(fault)}
         return [
             f"the test has a fault in {target}, but its program has called {region}, which it may have taken for the"
-            " default Region, so the fault may have tested nothing. Set AWS_DEFAULT_REGION to the program's Region"
-            " before pytest starts, and put that Region first in `meridian_regions`. If the program need not call"
-            f' {target}, add `kms_chaos.allow_unused("{target}")` to the test.'
+            f" default Region (read by {readers[region]}), so the fault may have tested nothing. Put the program's"
+            " Region first in `meridian_regions`, and also in AWS_DEFAULT_REGION and AWS_REGION before pytest starts."
+            f" If the program is meant to call {region},"
+            f' add `kms_chaos.allow_unused("{target}")` to the test.'
             for target, region in sorted(missed)
             if target not in cluster.allowed_unused_regions
         ]
 
-    def _requests_of_children(self, cluster: Cluster) -> set[ProgramRequest]:
-        seen: collections.Counter[tuple[str, bool]] = collections.Counter()
-        for call in cluster.calls():
-            region = call["region"]
-            periods = [regions for start, regions in cluster.fault_periods if start < call["id"]]
-            # A caller with a dot is a service.
-            if periods and "." not in call["caller"]:
-                has_met_fault = bool(call["fault"]) or (call["status"] or 500) >= 500
-                seen[region, region in cluster.faulted_regions and (has_met_fault or region in periods[-1])] += 1
-        # The gateway may have judged a request of this process the other way.
-        disputed = self.sent - seen
-        return {
-            ProgramRequest(region, RegionSource.UNKNOWN, is_under_fault, CHILD)
-            for (region, is_under_fault), count in (seen - self.sent).items()
-            if count > disputed[region, not is_under_fault]
-        }
+    def _called_by_children(self, cluster: Cluster) -> set[str]:
+        later = (call for call in cluster.calls() if call["id"] > (cluster.last_call_before_faults or 0))
+        # A caller with a dot is a service.
+        return set(collections.Counter(call["region"] for call in later if "." not in call["caller"]) - self.sent)
 
 
 def _variable_regions() -> set[str]:
     return {os.environ[name].strip().lower() for name in REGION_VARIABLES if name in os.environ}
-
-
-def _sender() -> str:
-    frames = (frame for frame, _ in traceback.walk_stack(sys._getframe()))
-    callers = (it.f_code for it in frames if it.f_globals.get("__name__", "").partition(".")[0] not in SDK_PACKAGES)
-    caller = next(callers)
-    return TEST_FUNCTION if caller.co_name.startswith("test") else caller.co_filename
-
-
-def _source(region: str) -> RegionSource:
-    if isinstance(region, ImplicitRegion):
-        return RegionSource.DEFAULT
-    return RegionSource.LITERAL if isinstance(region, LiteralRegion) else RegionSource.UNKNOWN

@@ -7,13 +7,10 @@ import functools
 import importlib
 import inspect
 import ipaddress
-import os
 import re
 import sys
-import traceback
 import weakref
 from collections.abc import Callable
-from types import CodeType
 from typing import Any, NoReturn, Protocol
 from urllib.parse import urlsplit
 
@@ -23,7 +20,6 @@ from botocore.client import BaseClient
 from botocore.credentials import Credentials, DeferredRefreshableCredentials, RefreshableCredentials
 from botocore.endpoint import Endpoint
 from botocore.httpsession import ProxyConfiguration
-from botocore.session import Session
 
 REGION_VARIABLES = ("AWS_REGION", "AWS_DEFAULT_REGION")
 SERVICES = ("kms", "iam", "sts", "cloudtrail")
@@ -35,7 +31,6 @@ MERIDIAN_KEY = re.compile(r"A[KS]IAMRDN\w+")
 # The identities that a cluster has from its start.
 NAMED_KEY = re.compile(r"test|second|meridian-data-check|.+\.amazonaws\.com")
 AWS_REGIONAL_HOST = re.compile(r"(?:.+\.)?([a-z]+(?:-[a-z]+)+-\d+)\.(?:vpce\.)?(?:amazonaws\.com(?:\.cn)?|api\.aws)")
-TEST_FILE = re.compile(r"(?:test.*|.*_test|conftest)\.py")
 
 #: The endpoints of all clusters that the plugin has started. A cached client may still name an earlier one.
 cluster_endpoints: set[str] = set()
@@ -50,14 +45,6 @@ class Destination(Protocol):
 
 class ExplicitUrl(str):
     """An `endpoint_url` that code has passed, as opposed to one from a variable or a profile."""
-
-
-class ImplicitRegion(str):
-    """The Region of a client that was created without one."""
-
-
-class LiteralRegion(str):
-    """The Region of a client for which the test's code has spelled it out."""
 
 
 class PluginRegion(str):
@@ -200,40 +187,10 @@ def _proxy_url_for(choose: Callable[..., str | None], proxies: Any, url: str) ->
     return None if "{}://{}".format(*urlsplit(url)) in cluster_endpoints else choose(proxies, url)
 
 
-def _mark_implicit_region(resolve: Callable[..., Any], session: Any, region_name: Any, config: Any) -> Any:
-    region = resolve(session, region_name, config)
-    is_named = region_name or (config and config.region_name) or session.instance_variables().get("region")
-    return ImplicitRegion(region) if region and not is_named else region
-
-
-def _is_literal(region: object) -> bool:
-    # In all threads, because a test may wait for a pool that creates its client.
-    frames = (frame for top in sys._current_frames().values() for frame, _ in traceback.walk_stack(top))
-    # By identity, because a string that comes from a variable is equal to the literal, but never the same object.
-    return any(region is constant for frame in frames for constant in _test_constants(frame.f_code))
-
-
-def _test_constants(code: CodeType) -> list[object]:
-    """A program has none, because it may choose among its literals by the default Region, or fall back to one."""
-    is_test = code.co_name.startswith("test")
-    if not (is_test or TEST_FILE.fullmatch(os.path.basename(code.co_filename))):
-        return []
-    constants = _flatten(code.co_consts)
-    return constants if is_test or set(REGION_VARIABLES).isdisjoint(constants) else []
-
-
-def _flatten(constant: object) -> list[object]:
-    if not isinstance(constant, tuple | frozenset):
-        return [constant]
-    return [leaf for item in constant for leaf in _flatten(item)]
-
-
 def _mark_client(compute: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     call = inspect.signature(compute).bind(*args, **kwargs)
     region = call.arguments["region_name"]
-    if type(region) is str and _is_literal(region):
-        region = LiteralRegion(region)
-    is_marked = isinstance(region, ImplicitRegion | LiteralRegion | PluginRegion)
+    is_marked = isinstance(region, PluginRegion)
     # The client shows a plain string, which any program can serialize.
     if is_marked:
         call.arguments["region_name"] = str(region)
@@ -248,4 +205,3 @@ def _mark_client(compute: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
 
 # Never undone, because clients are created before tests begin, and botocore forgets where their settings came from.
 wrap(pytest.MonkeyPatch(), ClientArgsCreator, "compute_client_args", _mark_client)
-wrap(pytest.MonkeyPatch(), Session, "_resolve_region_name", _mark_implicit_region)

@@ -119,10 +119,7 @@ class Scope:
         if not self.environment:
             self._default_region.note_displaced()
         for cluster in self.clusters:
-            # Those of a wider fixture count among the test's.
-            if any(targets := cluster.targets_in_force()):
-                cluster.fault_targets |= targets
-                cluster.begin_fault_period()
+            cluster.note_faults_in_force()
         self._profiles.add_files(except_those_of=self.environment)
         for name in REGION_VARIABLES:
             # A project's fixture has chosen its application's Region since the last call.
@@ -230,9 +227,7 @@ class Scope:
         self._default_region.forget()
         for cluster in self.clusters:
             cluster.unchecked_faults.clear()
-            cluster.fault_targets.clear()
-            cluster.fault_periods.clear()
-            cluster.allowed_unused_regions.clear()
+            cluster.forget_faults()
 
     def report(self) -> str:
         """Lists the test's faults and requests."""
