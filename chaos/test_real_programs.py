@@ -68,7 +68,7 @@ CONFIGURATIONS = {
         Deployment(vault("us-east-1", failover="switch"), "replicated", "user"), waivers=("serving",)
     ),
     "vault-replaced": Configuration(
-        Deployment(vault("us-east-1", failover="replace"), "replicated"), waivers=("permissions",)
+        Deployment(vault("us-east-1", failover="replace"), "replicated"), waivers=("serving", "permissions")
     ),
     "sops-one-key": Configuration(
         Deployment(sops("one-key"), "single-region"),

@@ -11,7 +11,7 @@ import subprocess
 import time
 
 import pytest
-from samples.outage_service import CORRECT, HOME, KINDS, LIBRARIES, REGIONS, WEAK, draw
+from samples.outage_service import CORRECT, HOME, KINDS, LIBRARIES, NAME, REGIONS, WEAK, draw
 
 from harness import drills, emulator, network, programs, services, settings
 from harness.cluster import Cluster
@@ -118,7 +118,9 @@ def test_a_real_outage_breaks_exactly_the_weak_services(binary, tmp_path, kind):
 def test_the_drill_finds_that_and_names_the_cause(binary, tmp_path_factory, kind):
     def case():
         check = "/some" if kind.endswith("keyring") else "/old"
-        report, claims = run_drill(tmp_path_factory.mktemp(kind), kind, check=check)
+        # Without this, a service that reads its setting once cannot be told from one that caches it.
+        flags = [] if draw(SEEDS[kind]).setting_cache_s else ["--read-once", NAME]
+        report, claims = run_drill(tmp_path_factory.mktemp(kind), kind, *flags, check=check)
         drills.require_outcome(report, "failed" if kind in WEAK else "passed")
         findings = report["application"]["findings"]
         if kind in CORRECT:
@@ -142,16 +144,28 @@ def test_a_cache_that_outlasts_the_hold_needs_a_longer_one(binary, tmp_path_fact
         report, claims = run_drill(tmp_path_factory.mktemp(kind), kind, "--hold", "10s", CACHE_S="100")
         drills.require_outcome(report, "inconclusive")
         assert "served from a cache" in claims["serving"]["evidence"] and "--hold" in claims["serving"]["evidence"]
-        report, _ = run_drill(tmp_path_factory.mktemp(kind), kind, "--hold", "3m", CACHE_S="100")
+        report, _ = run_drill(tmp_path_factory.mktemp(kind), kind, "--hold", "3m", "--read-once", NAME, CACHE_S="100")
         drills.require_outcome(report, verdict)
 
     until_judged(case)
 
 
 @pytest.mark.full
-def test_a_strict_keyring_does_not_pass_with_a_check_of_old_data(binary, tmp_path_factory):
+@pytest.mark.parametrize("kind", ["table", "setting-region-at-start"])
+def test_a_setting_that_is_not_read_again_during_the_hold_shows_no_serving(binary, tmp_path_factory, kind):
     def case():
-        report, claims = run_drill(tmp_path_factory.mktemp("keyring"), "weak-keyring")
+        report, claims = run_drill(tmp_path_factory.mktemp(kind), kind, "--hold", "10s", CACHE_S="0")
+        drills.require_outcome(report, "inconclusive")
+        assert claims["serving"]["evidence"].endswith(f"--read-once {NAME}")
+
+    until_judged(case)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("suite", ["", "AES_256_GCM_HKDF_SHA512_COMMIT_KEY"], ids=["signed", "unsigned"])
+def test_a_strict_keyring_does_not_pass_with_a_check_of_old_data(binary, tmp_path_factory, suite):
+    def case():
+        report, claims = run_drill(tmp_path_factory.mktemp("keyring"), "weak-keyring", SUITE=suite)
         assert report["verdict"] != "passed"
         assert claims["return"]["state"] == "not-checked" and "keyring" in claims["return"]["evidence"]
 

@@ -46,7 +46,9 @@ class Keyring(LibraryRecords):
         if region not in self.cache:
             self.cache[region] = 0, self.keyring(AwsCryptographicMaterialProviders(MaterialProvidersConfig()), region)
         client = aws_encryption_sdk.EncryptionSDKClient()
-        return bytes(getattr(client, operation)(source=source, keyring=self.cache[region][1])[0])
+        suite = os.environ.get("SUITE") if operation == "encrypt" else None
+        options = {"algorithm": aws_encryption_sdk.Algorithm[suite]} if suite else {}
+        return bytes(getattr(client, operation)(source=source, keyring=self.cache[region][1], **options)[0])
 
     def write(self, region: str, name: str) -> None:
         self.service.put(region, name, self.call(region, "encrypt", TEXT))

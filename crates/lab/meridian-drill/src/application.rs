@@ -276,6 +276,7 @@ impl Application {
             restarts: &self.restarts,
             checks: &self.checks,
             failover: self.failover.as_ref(),
+            read_once: &self.plan.read_once,
         };
         let held = HeldOutage::new(&evidence, faults, commands, now_ms);
         let limit_ms = self.plan.hold.unwrap_or(HOLD).as_ms();

@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::{contexts::SIGNING_KEY_NAME, earlier::needs_kms_to_verify};
 
+/// In the context of an S3 encryption client, which leaves the choice of the key to KMS.
+const S3_CLIENT_NAME: &str = "aws:x-amz-cek-alg";
 const MAX_PER_KEY: usize = 1_000;
 const MAX_CIPHERTEXTS: usize = 10_000;
 /// A copy follows its original within this time.
@@ -27,6 +29,9 @@ pub(super) struct DataItem {
     /// Whether the setup or another program had it first.
     #[serde(default)]
     is_inherited: bool,
+    /// Whether KMS generated its plaintext.
+    #[serde(default)]
+    is_data_key: bool,
     was_decrypted: bool,
     /// The source of a ReEncrypt request is usually discarded, so it is no copy of the result.
     was_reencrypted: bool,
@@ -54,7 +59,10 @@ pub(super) struct DataLedger {
     callers: BTreeMap<Region, Vec<CallerId>>,
     /// The aliases by which the application decrypts in each Region; `None` for any other way.
     decrypts_by: BTreeMap<Region, BTreeSet<Option<String>>>,
-    /// The same for all its operations.
+    /// Whether it names a key's ARN when it decrypts, as a keyring of the Encryption SDK does.
+    #[serde(default)]
+    may_have_keyring: bool,
+    /// The aliases of all its operations.
     names: BTreeMap<Region, BTreeSet<Option<String>>>,
     /// The aliases by which any program has used each key.
     #[serde(default)]
@@ -111,15 +119,16 @@ pub(super) struct OutageWrites {
     /// Why the returned Region cannot read some of them.
     pub(super) obstacle: Option<KeyObstacle>,
     pub(super) has_unchecked: bool,
-    /// Those in messages of the Encryption SDK, whose keyrings select data keys by their ARN before
-    /// they call KMS. Each kind, told by the names in its context, may have a keyring of its own.
-    messages: BTreeMap<Vec<String>, Messages>,
+    /// Those that may be in messages of the Encryption SDK, whose keyrings select data keys by their
+    /// ARN before they call KMS.
+    messages: Vec<Message>,
 }
 
-#[derive(Debug, Default)]
-struct Messages {
-    items: BTreeSet<usize>,
-    /// Whether the application has asked a lost Region for one of them, and so accepts its ARN.
+#[derive(Debug)]
+struct Message {
+    item: usize,
+    context: Vec<(String, String)>,
+    /// Whether the application has asked a lost Region for it, and so accepts its ARN.
     is_asked_at_home: bool,
 }
 
@@ -133,8 +142,21 @@ impl OutageWrites {
     /// Whether a keyring may refuse them in the returned Region, although KMS would not. `read`
     /// are the items that the application has read since the return.
     pub(super) fn needs_keyring(&self, read: &BTreeSet<usize>) -> bool {
-        let mut kinds = self.messages.values();
-        kinds.any(|it| !it.is_asked_at_home && it.items.is_disjoint(read))
+        let mut counts: HashMap<_, usize> = HashMap::new();
+        for pair in self.messages.iter().flat_map(|it| &it.context) {
+            *counts.entry(pair).or_default() += 1;
+        }
+        // Each kind of message may have its own keyring. A value that occurs once is a record's id.
+        let mut is_tried: HashMap<Vec<_>, bool> = HashMap::new();
+        for message in &self.messages {
+            let kind = message.context.iter().map(|pair| {
+                let is_shared = counts.get(pair).is_some_and(|count| *count > 1);
+                (&pair.0, is_shared.then_some(&pair.1))
+            });
+            *is_tried.entry(kind.collect()).or_default() |=
+                message.is_asked_at_home || read.contains(&message.item);
+        }
+        is_tried.values().any(|it| !it)
     }
 }
 
@@ -215,6 +237,11 @@ impl DataLedger {
                 .entry(used.key.region.clone())
                 .or_default()
                 .insert(used.alias.clone());
+            self.may_have_keyring |= used
+                .key_name
+                .as_ref()
+                .is_some_and(|it| it.contains(":key/"))
+                && used.context.get(S3_CLIENT_NAME).is_none();
         }
         let name = used
             .ciphertext
@@ -274,6 +301,7 @@ impl DataLedger {
         self.positions.insert(name, self.items.len());
         self.items.push(DataItem {
             is_inherited: seen_ms.is_none(),
+            is_data_key: used.request.operation == "GenerateDataKey",
             used,
             seen_ms,
             was_decrypted,
@@ -321,16 +349,22 @@ impl DataLedger {
             };
             let writes = all.entry(&item.used.key).or_default();
             writes.items.insert(position);
-            if let Some(context) = item.used.context.as_object()
-                && context.contains_key(SIGNING_KEY_NAME)
-            {
+            let context = &item.used.context;
+            let is_unsigned_message =
+                self.may_have_keyring && item.is_data_key && context.get(S3_CLIENT_NAME).is_none();
+            if is_unsigned_message || context.get(SIGNING_KEY_NAME).is_some() {
+                let pairs = context.as_object().into_iter().flatten();
+                // The signing key differs for each data key.
+                let pairs = pairs.map(|(name, value)| match name == SIGNING_KEY_NAME {
+                    true => (name.clone(), String::new()),
+                    false => (name.clone(), value.to_string()),
+                });
                 let mut homes = back.survivors.iter();
-                let kind = writes
-                    .messages
-                    .entry(context.keys().cloned().collect())
-                    .or_default();
-                kind.items.insert(position);
-                kind.is_asked_at_home |= homes.any(|it| item.presented_in.contains(it));
+                writes.messages.push(Message {
+                    item: position,
+                    context: pairs.collect(),
+                    is_asked_at_home: homes.any(|it| item.presented_in.contains(it)),
+                });
             }
             match self.readability(item, &back) {
                 Readability::Readable => {}
@@ -419,6 +453,7 @@ impl DataLedger {
     pub(super) fn disown(&mut self) {
         self.callers.clear();
         self.decrypts_by.clear();
+        self.may_have_keyring = false;
         self.names.clear();
         for item in &mut self.items {
             item.seen_ms = None;

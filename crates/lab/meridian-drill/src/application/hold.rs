@@ -29,6 +29,8 @@ pub(super) struct UserCommands<'a> {
     pub(super) restarts: &'a [RestartAttempt],
     pub(super) checks: &'a [CommandRun],
     pub(super) failover: Option<&'a CommandRun>,
+    /// The words of `--read-once`.
+    pub(super) read_once: &'a [String],
 }
 
 /// What became of the application's own session in that time.
@@ -88,17 +90,15 @@ impl<'a> HeldOutage<'a> {
         };
         let mut exhausted = all
             .iter()
-            .filter(|(loss, _)| loss.to_ms - loss.from_ms >= limit_ms)
-            .peekable();
-        // Only one fault is held to the limit for a program whose jobs have all moved.
-        let enough = match exhausted.peek() {
-            Some(_) => CacheState::Moved,
-            None => CacheState::Outlasted,
+            .filter(|(loss, _)| loss.to_ms - loss.from_ms >= limit_ms);
+        // A doubt that has outlasted one full hold stays, but another kind of fault may refute.
+        let is_enough = match exhausted.clone().any(|it| it.1 < CacheState::Outlasted) {
+            true => state.has_moved(),
+            false => *state == CacheState::Outlasted,
         };
-        *state < enough
-            && exhausted.all(|(loss, state)| {
-                self.kind(loss) != self.kind(present) && *state >= CacheState::Moved
-            })
+        !is_enough
+            && exhausted
+                .all(|(loss, state)| self.kind(loss) != self.kind(present) && state.has_moved())
     }
 
     /// Returns, for each loss, the most that the faults of its kind have shown. After a `failover`
@@ -197,6 +197,7 @@ impl<'a> HeldOutage<'a> {
             &Vec::from_iter(before.filter_map(traffic)),
             &Vec::from_iter(during.filter_map(traffic)),
             probes.count() as u64,
+            |job| self.commands.read_once.iter().any(|it| job.is_named(it)),
         )
     }
 

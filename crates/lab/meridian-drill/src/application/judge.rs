@@ -211,6 +211,7 @@ impl RecordedRun<'_> {
             restarts,
             checks,
             failover: failover.as_ref(),
+            read_once: &self.plan.read_once,
         };
         Some(HeldOutage::new(
             evidence,

@@ -52,6 +52,11 @@ pub struct ApplicationPlan {
     #[arg(long, value_name = "KEY")]
     #[serde(default)]
     pub accept_unreadable: Vec<String>,
+    /// State that the application reads this secret or parameter once, and never refreshes it.
+    /// An operation, such as `Decrypt`, stands for those requests of its start. May be repeated.
+    #[arg(long, value_name = "NAME")]
+    #[serde(default)]
+    pub read_once: Vec<String>,
     /// For how long a lost Region may stay away until the application's caches and session have
     /// expired [default: 90s].
     #[arg(long, value_name = "TIME")]
@@ -114,6 +119,7 @@ impl ApplicationPlan {
             prove: flags.prove || self.prove,
             waive: [self.waive, flags.waive].concat(),
             accept_unreadable: [self.accept_unreadable, flags.accept_unreadable].concat(),
+            read_once: [self.read_once, flags.read_once].concat(),
             hold: flags.hold.or(self.hold),
             state: [self.state, flags.state].concat(),
             in_place: flags.in_place || self.in_place,

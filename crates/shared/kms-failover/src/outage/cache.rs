@@ -54,16 +54,22 @@ pub enum CacheState {
     Unreached,
     /// One has, but the program still works without this job, which it ran before the outage.
     Unrepeated(KeyJob),
-    /// Nothing that the probes need is known to be missing, but a longer outage may show more.
-    /// A job has run only at the start, or every job has moved, but perhaps for a health check.
-    Moved,
+    /// It has run these jobs only when it started. It may need them once, or cache their results.
+    ReadOnce(Vec<KeyJob>),
+    /// Every job has run in a survivor, but none for a probe, so each may be a health check.
+    Unprobed,
     Outlasted,
 }
 
 impl CacheState {
     /// Compares the requests before the first outage with those during one, in which `probes`
-    /// probes have succeeded.
-    pub fn of(before: &[KeyTraffic<'_>], during: &[KeyTraffic<'_>], probes: u64) -> Self {
+    /// probes have succeeded. `is_declared` tells whether the user says that a job never repeats.
+    pub fn of(
+        before: &[KeyTraffic<'_>],
+        during: &[KeyTraffic<'_>],
+        probes: u64,
+        is_declared: impl Fn(&KeyJob) -> bool,
+    ) -> Self {
         let shows_serving = |kind| matches!(kind, TrafficKind::Own | TrafficKind::ByService);
         let served = Vec::from_iter(
             during
@@ -78,31 +84,51 @@ impl CacheState {
         let is_for_probes =
             in_probes.map(|it| it.count).sum::<u64>() * 2 >= probes || is_refill(&served, &routine);
         // A program may decrypt a secret once, but it keeps a data key or a token only for a time.
-        let is_one_time = |job: &KeyJob| {
+        let may_be_one_time = |job: &KeyJob| {
             let mut same = before.iter().filter(|it| it.job == *job);
-            let makes_token = matches!(job.operation.as_str(), "Sign" | "GenerateMac");
             // A hierarchical keyring unwraps its branch key again when its time to live ends.
             let is_branch_key = job.context.iter().any(|it| it == BRANCH_KEY_NAME);
-            let is_excusable =
-                is_for_probes && !job.makes_data_key() && !makes_token && !is_branch_key;
+            let is_excusable = is_for_probes && !job.makes_key_or_token() && !is_branch_key;
             same.all(|it| it.kind == TrafficKind::Setting || is_excusable && it.is_at_start)
         };
-        let open = unrepeated(before, during);
-        match open.iter().find(|job| !is_one_time(job)) {
-            Some(&job) => Self::Unrepeated(job.clone()),
-            None if open.is_empty() && (is_for_probes || jobs(before, true).is_empty()) => {
-                Self::Outlasted
-            }
-            None => Self::Moved,
+        let mut open = unrepeated(before, during);
+        if let Some(&job) = open.iter().find(|job| !may_be_one_time(job)) {
+            return Self::Unrepeated(job.clone());
         }
+        open.retain(|job| !is_declared(job));
+        if !open.is_empty() {
+            Self::ReadOnce(open.into_iter().cloned().collect())
+        } else if is_for_probes || jobs(before, true).is_empty() {
+            Self::Outlasted
+        } else {
+            Self::Unprobed
+        }
+    }
+
+    /// Whether no job that the probes need is known to be missing.
+    pub fn has_moved(&self) -> bool {
+        !matches!(self, Self::Unreached | Self::Unrepeated(_))
     }
 }
 
 impl KeyJob {
-    fn makes_data_key(&self) -> bool {
+    /// Returns a word that names it in every drill. A key's id would be another each time.
+    pub fn name(&self) -> &str {
+        match self.operation.starts_with("Get") && !self.key.is_empty() {
+            true => &self.key,
+            false => &self.operation,
+        }
+    }
+
+    /// The parameter `/flag` is recorded as `flag`.
+    pub fn is_named(&self, word: &str) -> bool {
+        [word, word.strip_prefix('/').unwrap_or(word)].contains(&self.name())
+    }
+
+    fn makes_key_or_token(&self) -> bool {
         matches!(
             self.operation.as_str(),
-            "GenerateDataKey" | "GenerateDataKeyPair"
+            "GenerateDataKey" | "GenerateDataKeyPair" | "Sign" | "GenerateMac"
         )
     }
 }
@@ -110,14 +136,17 @@ impl KeyJob {
 /// Whether the probes have fetched a key from a survivor. A health check also runs between them.
 fn is_refill(served: &[&KeyTraffic<'_>], routine: &BTreeSet<&KeyJob>) -> bool {
     let has_new = served.iter().any(|it| !routine.contains(&it.job));
-    let mut telling = served
+    let telling = served
         .iter()
         .filter(|it| !has_new || !routine.contains(&it.job));
-    let has = |name| telling.clone().any(|it| it.job.operation == name);
     // An Encrypt with its Decrypt is a health check's round trip.
-    let fetches_key =
-        telling.clone().any(|it| it.job.makes_data_key()) || has("Decrypt") && !has("Encrypt");
-    fetches_key && telling.all(|it| it.is_in_probe)
+    let encrypts = telling.clone().filter(|it| it.job.operation == "Encrypt");
+    let round_trips = BTreeSet::from_iter(encrypts.map(|it| &it.job.context));
+    let mut fetches = telling.filter(|KeyTraffic { job, .. }| {
+        job.makes_key_or_token()
+            || job.operation == "Decrypt" && !round_trips.contains(&job.context)
+    });
+    fetches.clone().next().is_some() && fetches.all(|it| it.is_in_probe)
 }
 
 /// Returns the jobs that ran only in a lost Region, and that no survivor has taken over.
@@ -215,7 +244,48 @@ mod tests {
     }
 
     fn state(before: &str, during: &str, probes: u64) -> CacheState {
-        CacheState::of(&traffic(before), &traffic(during), probes)
+        let is_declared = |job: &KeyJob| job.key == "declared";
+        CacheState::of(&traffic(before), &traffic(during), probes, is_declared)
+    }
+
+    #[test]
+    fn only_the_user_can_say_that_a_job_of_the_start_never_repeats() {
+        let with = |jobs: &str| state(&format!("{jobs} Sign:a@home"), "!Sign:a@spare", 2);
+        for kind in ["^Decrypt", "=GetParameter", "=GetSecretValue"] {
+            let one = |key| job(&format!("{}:{key}", &kind[1..]));
+            assert_eq!(with(&format!("{kind}:declared@home")), Outlasted);
+            assert_eq!(
+                with(&format!("{kind}:b@home {kind}:declared@home {kind}:c@home")),
+                ReadOnce(vec![one("b"), one("c")])
+            );
+        }
+        // Each worker of a server reads it.
+        assert_eq!(with(&"=GetParameter:declared@home ".repeat(4)), Outlasted);
+        for jobs in [
+            "^GenerateDataKey:declared@home",
+            "^Decrypt:declared:branch-key-id@home",
+            "^Decrypt:declared@home Decrypt:declared@home",
+        ] {
+            assert!(matches!(with(jobs), Unrepeated(_)), "{jobs}");
+        }
+    }
+
+    #[test]
+    fn a_refill_counts_beside_a_health_check_that_fetches_nothing() {
+        for cached in ["GenerateDataKey:a:tenant", "Decrypt:a:tenant", "Sign:b"] {
+            for (checks, expected) in [
+                (&["Encrypt:a"][..], Outlasted),
+                (&["Encrypt:a", "Decrypt:a"], Outlasted),
+                (&["GenerateDataKey:a"], Unprobed),
+                (&[cached], Unprobed),
+            ] {
+                let at =
+                    |region| String::from_iter(checks.iter().map(|it| format!("{it}@{region} ")));
+                let before = format!("{}{cached}@home", at("home"));
+                let during = format!("{}!{cached}@spare", at("spare"));
+                assert_eq!(state(&before, &during, PROBES), expected, "{before}");
+            }
+        }
     }
 
     #[test]
@@ -246,7 +316,7 @@ mod tests {
                     let early = format!("{checks} {cached}@home");
                     assert!(state(&before, &early, PROBES) < Outlasted, "{before}");
                     let refilled = format!("{checks} !{cached}@spare");
-                    assert!(state(&before, &refilled, PROBES) >= Moved, "{before}");
+                    assert!(state(&before, &refilled, PROBES) >= Unprobed, "{before}");
                 }
             }
         }
@@ -281,7 +351,6 @@ mod tests {
                 2,
                 Outlasted,
             ),
-            ("=GetParameter:a@home", "!Sign:a@spare", 2, Moved),
             (
                 "=GetParameter:a@home",
                 "!Sign:a@spare =GetParameter:a@spare",
@@ -308,17 +377,21 @@ mod tests {
                 0,
                 Unrepeated(job("GenerateDataKey:a")),
             ),
-            ("^Decrypt:a@home Sign:a@home", "!Sign:a@spare", 2, Moved),
             ("Decrypt:a@spare", "Decrypt:a@spare", PROBES, Outlasted),
             ("Decrypt:a@home", "!Decrypt:b@spare", PROBES, Outlasted),
-            ("Decrypt:a@home", "Decrypt:a@spare", PROBES, Moved),
+            ("Decrypt:a@home", "Decrypt:a@spare", PROBES, Unprobed),
             (
                 "Decrypt:a@home Decrypt:a@spare",
                 "!Decrypt:a@spare",
                 PROBES,
                 Outlasted,
             ),
-            (cached, "!GenerateDataKey:a@spare", PROBES, Moved),
+            (
+                cached,
+                "!GenerateDataKey:a@spare",
+                PROBES,
+                ReadOnce(vec![job("Decrypt:secret")]),
+            ),
             (
                 cached,
                 "GenerateDataKey:a@spare",
@@ -327,7 +400,7 @@ mod tests {
             ),
             (
                 "^Decrypt:a@home",
-                "!Encrypt:b@spare !Decrypt:b:ping@spare",
+                "!Encrypt:b:ping@spare !Decrypt:b:ping@spare",
                 PROBES,
                 Unrepeated(job("Decrypt:a")),
             ),
@@ -335,7 +408,7 @@ mod tests {
                 "GenerateDataKey:b@spare Encrypt:a@home",
                 "GenerateDataKey:b@spare Encrypt:a@home",
                 PROBES,
-                Moved,
+                Unprobed,
             ),
         ] {
             assert_eq!(

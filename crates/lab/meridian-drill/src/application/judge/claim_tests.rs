@@ -81,6 +81,7 @@ struct Simulation {
     checks: Vec<CommandRun>,
     returned: Option<RegionReturn>,
     accepted: Vec<String>,
+    read_once: Vec<String>,
     is_started: bool,
     faults: Vec<FaultWindow>,
     home: Home,
@@ -147,6 +148,7 @@ impl Simulation {
             checks: Vec::new(),
             returned: None,
             accepted: Vec::new(),
+            read_once: Vec::new(),
             is_started: true,
             faults: Vec::new(),
             home: Home::Up,
@@ -363,6 +365,7 @@ impl Simulation {
                 command: given(self.is_started),
                 waive: waive.into(),
                 accept_unreadable: self.accepted.clone(),
+                read_once: self.read_once.clone(),
                 ..ApplicationPlan::default()
             },
             application: Some(&ApplicationLog {
@@ -621,14 +624,62 @@ fn a_health_check_in_a_survivor_does_not_outlast_a_cached_key() {
         uses: vec![used],
         ..request("GenerateDataKey", HOME, RequestResult::Succeeded)
     });
-    assert_eq!(state(&run.judge(true, &[]), Claim::Serving), Shown);
+    let serving = run.judge(true, &[]).claims[0].clone();
+    assert!(serving.state == NotChecked && serving.evidence.contains("only a health check"));
     generate(&mut run, HOME, 1_500);
     let serving = run.judge(true, &[]).claims[0].clone();
     assert!(serving.state == NotChecked && serving.evidence.contains("repeat GenerateDataKey"));
-    let at_ms = run.faults[0].from_ms + 3_000;
+    let mut probes = run.samples.iter().map(|it| it.from_ms);
+    let at_ms = probes.find(|ms| *ms > run.faults[0].from_ms).unwrap();
     generate(&mut run, SPARE, at_ms);
-    let serving = run.judge(true, &[]).claims[0].clone();
-    assert!(serving.state == Shown && serving.evidence.contains("raise --hold"));
+    assert_eq!(state(&run.judge(true, &[]), Claim::Serving), Shown);
+}
+
+#[test]
+fn a_setting_from_the_start_may_be_cached_unless_the_user_names_it() {
+    let mut run = Simulation::run(correct());
+    let mut read = request("ssm:GetParameter", HOME, RequestResult::Succeeded);
+    (read.at_ms, read.target.key) = (1_001, Some("database".into()));
+    run.evidence.add(read);
+    for (word, expected) in [
+        ("other", NotChecked),
+        ("Decrypt", NotChecked),
+        ("database", Shown),
+        ("/database", Shown),
+    ] {
+        run.read_once = vec![word.into()];
+        let serving = run.judge(true, &[]).claims[0].clone();
+        assert_eq!(serving.state, expected, "{word}");
+        assert!(expected == Shown || serving.evidence.ends_with("--read-once database"));
+    }
+}
+
+#[test]
+fn a_doubt_from_one_full_hold_lets_the_next_kind_of_fault_outlast_the_key_cache() {
+    use crate::application::hold::{HeldOutage, UserCommands};
+    let mut run = Simulation::run(correct());
+    let read = request("ssm:GetParameter", HOME, RequestResult::Succeeded);
+    run.evidence.add(RecordedRequest {
+        at_ms: 1_001,
+        ..read
+    });
+    let [first, second] = [0, 1].map(|it| run.faults[it].from_ms);
+    let mut holds = |region, at_ms, now_ms| {
+        let sent = request("GenerateDataKey", region, RequestResult::Succeeded);
+        run.evidence.add(RecordedRequest { at_ms, ..sent });
+        let commands = UserCommands {
+            probes: &[],
+            restarts: &[],
+            checks: &[],
+            failover: None,
+            read_once: &[],
+        };
+        HeldOutage::new(&run.evidence, &run.faults, commands, now_ms).may_outlast_cache(5_000)
+    };
+    holds(HOME, 1_500, first);
+    holds(SPARE, first + 3_000, first);
+    assert!(holds(HOME, 1_600, second + 2_000));
+    assert!(!holds(SPARE, second + 1_000, second + 2_000));
 }
 
 #[test]
@@ -782,22 +833,56 @@ fn what_the_returned_region_cannot_read_refutes_the_return_unless_the_service_re
 
 #[test]
 fn each_kind_of_message_from_the_outage_must_be_read() {
-    let mut run = Simulation::run(correct());
-    let items = run.evidence.data.items.iter_mut();
-    let written = items.filter(|it| it.used.key.region.as_str() == SPARE);
-    let kinds = written.zip(["order", "invoice"]).map(|(item, name)| {
-        item.used.context = serde_json::json!({ "aws-crypto-public-key": "A", name: "1" });
-        item.used.fingerprint.unwrap()
-    });
-    for data in Vec::from_iter(kinds) {
-        assert_eq!(state(&run.judge(true, &[]), Claim::Return), NotChecked);
-        run.evidence.add(RecordedRequest {
-            at_ms: run.now_ms,
-            uses: vec![key_use(HOME, "Decrypt", data)],
-            ..request("Decrypt", HOME, RequestResult::Succeeded)
-        });
+    use serde_json::json;
+    let signed = |name: &str, value| json!({ "aws-crypto-public-key": "A", name: value });
+    let unsigned = |tenant, id| json!({ "tenant": tenant, "id": id });
+    let of_s3 = json!({ "aws:x-amz-cek-alg": "115" });
+    // Each case has the contexts, whether Decrypt names an ARN, and how many reads it takes.
+    for (contexts, names_arn, needed) in [
+        (vec![signed("order", 1), signed("invoice", 1)], false, 2),
+        (vec![signed("id", 1), signed("id", 2)], false, 1),
+        ([1, 2, 1].map(|it| signed("tenant", it)).into(), false, 2),
+        (vec![json!(null)], true, 1),
+        (vec![json!(null)], false, 0),
+        (vec![unsigned(1, 1), unsigned(1, 2)], true, 1),
+        (
+            vec![unsigned(1, 1), unsigned(2, 2), unsigned(1, 3)],
+            true,
+            2,
+        ),
+        (vec![of_s3], true, 0),
+    ] {
+        let mut run = Simulation::run(correct());
+        let mut send = |is_after_return, used: KeyUse| {
+            let (operation, region) = (&used.request.operation, used.key.region.as_str());
+            let sent = request(operation, region, RequestResult::Succeeded);
+            run.evidence.add(RecordedRequest {
+                at_ms: match is_after_return {
+                    true => run.now_ms,
+                    false => run.faults[0].from_ms + 500,
+                },
+                uses: vec![used],
+                ..sent
+            });
+            let item = run.evidence.data.items.last_mut().unwrap();
+            item.at_home.get_or_insert(Decryption::Succeeded(777));
+            item.elsewhere.entry(HOME.parse().unwrap()).or_default();
+            state(&run.judge(true, &[]), Claim::Return)
+        };
+        let mut old = key_use(SPARE, "Decrypt", OLD);
+        old.key_name = names_arn.then(|| old.key.to_string());
+        let mut found = send(false, old);
+        for (data, context) in (777_000..).zip(&contexts) {
+            let mut used = key_use(SPARE, "GenerateDataKey", data);
+            used.context = context.clone();
+            found = send(false, used);
+        }
+        for data in (777_000..).take(needed) {
+            assert_eq!(found, NotChecked, "{contexts:?}");
+            found = send(true, key_use(HOME, "Decrypt", data));
+        }
+        assert_eq!(found, Shown, "{contexts:?}");
     }
-    assert_eq!(state(&run.judge(true, &[]), Claim::Return), Shown);
 }
 
 #[test]
@@ -855,6 +940,11 @@ fn a_keyring_must_ask_for_a_message_from_the_outage() {
         let found = state(&run.judge(true, &[]), Claim::Return);
         assert_eq!(found, expected, "{region} at {at_ms}");
     }
+    // Its next start may take it home.
+    let (mut run, _) = message();
+    run.returned.as_mut().unwrap().from_ms = returned_ms + 1;
+    assert_eq!(state(&run.judge(true, &[]), Claim::Return), NotChecked);
+
     let (mut run, _) = message();
     run.accepted = vec!["alias/a".into()];
     assert_eq!(state(&run.judge(true, &[]), Claim::Return), Shown);

@@ -80,9 +80,8 @@ impl Judgement {
                 let found = found.concat().into_iter().next();
                 // A keyring that refuses a message sends no request.
                 let writes = evidence.data.outage_writes(&evidence.losses);
-                let cause = match is_check
-                    && writes.values().any(|it| it.needs_keyring(&BTreeSet::new()))
-                {
+                let read = evidence.history.items_read_since(period.start);
+                let cause = match is_check && writes.values().any(|it| it.needs_keyring(&read)) {
                     true => FailureCause::ReadsOnlyAtHome,
                     false => FailureCause::Unexplained,
                 };
@@ -148,8 +147,18 @@ impl Judgement {
                 }
             }
         }
-        if let Some(doubt) = comeback.doubt() {
-            self.object(Claim::Return, Inconclusive, &doubt);
+        match comeback.doubt() {
+            Some(doubt) if comeback.uses_keys_at_home() => {
+                self.object(Claim::Return, Inconclusive, &doubt);
+            }
+            Some(doubt) if !was_restarted => {
+                self.object(
+                    Claim::Return,
+                    Inconclusive,
+                    &NeedsRestartAtHome(doubt.into()),
+                );
+            }
+            _ => {}
         }
         is_refuted
     }
@@ -175,10 +184,12 @@ impl Comeback<'_> {
         let read = self.evidence.history.items_read_since(self.since_ms);
         let writes = self.evidence.data.outage_writes(&self.evidence.losses);
         let is_accepted = |key: KeyId| self.run.accepts(&self.evidence.data.names_of(key));
-        let doubt = writes.iter().find_map(|(key, writes)| {
+        let mut wanted = writes.iter().filter(|(key, _)| !is_accepted(key.key));
+        let doubt = wanted.find_map(|(_, writes)| {
             match writes.has_unchecked && read.is_disjoint(&writes.items) {
                 true => Some(OutageWritesUnchecked(self.lost.clone())),
-                false => (writes.needs_keyring(&read) && !is_accepted(key.key))
+                false => writes
+                    .needs_keyring(&read)
                     .then(|| KeyringUntried(self.lost.clone())),
             }
         });
@@ -198,9 +209,7 @@ impl Comeback<'_> {
             let mut unread = unwrapped.difference(&usable);
             unread.any(|it| !self.evidence.data.is_known_in(*it, &self.lost, &usable))
         };
-        let doubt =
-            doubt.or_else(|| has_foreign_key().then(|| UnwrappedKeyUntried(self.lost.clone())));
-        doubt.filter(|_| self.uses_keys_at_home())
+        doubt.or_else(|| has_foreign_key().then(|| UnwrappedKeyUntried(self.lost.clone())))
     }
 
     fn ciphertexts(&self) -> Vec<LeftBehind> {

@@ -193,22 +193,25 @@ impl<'a> Proof<'a> {
             }
             Ok(period.recovery.took_ms)
         })?;
-        let held = self.run.held_outage();
-        let cached = |held_ms, unrepeated| {
-            Err(ServedFromCache {
-                held_ms,
-                unrepeated,
-            })
-        };
-        let held_ms = match held.map(|it| (it.caches(), it.longest_ms())) {
-            Some((CacheState::Unreached, ms)) => return cached(ms, None),
-            Some((CacheState::Unrepeated(job), ms)) => return cached(ms, Some(job)),
-            Some((CacheState::Moved, ms)) => Some(ms),
-            Some((CacheState::Outlasted, _)) | None => None,
-        };
+        if let Some(held) = self.run.held_outage() {
+            let held_ms = held.longest_ms();
+            let cached = |unrepeated| {
+                Err(ServedFromCache {
+                    held_ms,
+                    unrepeated,
+                })
+            };
+            match held.caches() {
+                CacheState::Unreached => return cached(None),
+                CacheState::Unrepeated(job) => return cached(Some(job)),
+                CacheState::ReadOnce(jobs) => return Err(MayRefreshLater { held_ms, jobs }),
+                CacheState::Unprobed => return Err(MayBeHealthCheck { held_ms }),
+                CacheState::Outlasted => {}
+            }
+        }
         shown(Served {
             has_probe,
-            held_ms,
+            is_read_once: !self.run.plan.read_once.is_empty(),
             faults: times.len(),
             took_ms: times.into_iter().max().unwrap_or(0),
         })

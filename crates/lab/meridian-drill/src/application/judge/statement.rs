@@ -165,12 +165,18 @@ pub(crate) enum Statement {
         held_ms: u64,
         unrepeated: Option<KeyJob>,
     },
+    MayRefreshLater {
+        held_ms: u64,
+        jobs: Vec<KeyJob>,
+    },
+    MayBeHealthCheck {
+        held_ms: u64,
+    },
     Served {
         has_probe: bool,
         faults: usize,
         took_ms: u64,
-        /// The length of the outage, if a cache may have outlasted it.
-        held_ms: Option<u64>,
+        is_read_once: bool,
     },
 
     // `writes`.

@@ -3,6 +3,7 @@
 use kms_failover::outage::{KeyJob, RequestSource, Sequel, UnmetRequest};
 use kms_types::Region;
 use meridian_local::recording::{RequestResult, RequestTarget};
+use std::collections::BTreeSet;
 
 use crate::{
     application::{
@@ -204,11 +205,28 @@ pub(super) fn sentence(statement: &Statement) -> String {
                     job(it)
                 ))
         ),
+        MayRefreshLater { held_ms, jobs } => format!(
+            "It may have served from a cache: for {}, it did not repeat {} in a surviving Region; \
+             raise --hold, or, if it never refreshes that, pass {}",
+            time(*held_ms),
+            Vec::from_iter(jobs.iter().map(job)).join(", "),
+            Vec::from_iter(BTreeSet::from_iter(
+                jobs.iter()
+                    .map(|it| format!("--read-once {}", shell_words::quote(it.name())))
+            ))
+            .join(" ")
+        ),
+        MayBeHealthCheck { held_ms } => format!(
+            "It may have served from a cache: for {}, its probes needed no surviving Region, which \
+             may have served only a health check; let the probe bypass the cache, raise --hold, or \
+             --waive serving if it refreshes its keys in the background",
+            time(*held_ms)
+        ),
         Served {
             has_probe,
             faults,
             took_ms,
-            held_ms,
+            is_read_once,
         } => format!(
             "Its {} succeeded {} {}{}",
             if *has_probe { "probes" } else { "KMS requests" },
@@ -217,10 +235,7 @@ pub(super) fn sentence(statement: &Statement) -> String {
                 ms => format!("again within {} in", time(*ms)),
             },
             counted(faults, "steady fault"),
-            String::from_iter(held_ms.map(|ms| format!(
-                "; if it caches a key or a setting for longer than {}, raise --hold",
-                time(ms)
-            ))),
+            when(*is_read_once, "; this assumes that --read-once is true"),
         ),
 
         NeverWrote => "It never encrypted or signed; if it can, use a --probe that writes".into(),
@@ -344,8 +359,9 @@ pub(super) fn sentence(statement: &Statement) -> String {
             names(lost)
         ),
         KeyringUntried(lost) => format!(
-            "Nothing shows that its keyring for {} accepts the messages from the outage, which \
-             name another Region's key; let your --check read one of each kind",
+            "It may select data keys by their ARN, as a keyring does, and nothing shows that it \
+             accepts those from the outage in {}; let your --check read a record from the outage \
+             for each encryption context, or --waive return if it does not store them",
             names(lost)
         ),
         UnwrappedKeyUntried(lost) => format!(
@@ -485,7 +501,7 @@ fn describe(target: &RequestTarget) -> String {
 }
 
 fn job(KeyJob { operation, key, .. }: &KeyJob) -> String {
-    format!("{operation} with {key}")
+    operation.clone() + &when(!key.is_empty(), format!(" with {key}"))
 }
 
 fn names(regions: &Regions) -> String {
