@@ -119,8 +119,8 @@ pub(super) struct OutageWrites {
     /// Why the returned Region cannot read some of them.
     pub(super) obstacle: Option<KeyObstacle>,
     pub(super) has_unchecked: bool,
-    /// Those that may be in messages of the Encryption SDK, whose keyrings select data keys by their
-    /// ARN before they call KMS.
+    /// Those that may be in messages of the Encryption SDK, whose keyrings select data keys by
+    /// their ARN before they call KMS.
     messages: Vec<Message>,
 }
 

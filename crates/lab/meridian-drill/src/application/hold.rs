@@ -144,11 +144,10 @@ impl<'a> HeldOutage<'a> {
             let probe = probes.get(
                 probes.partition_point(|it| it.to_ms.saturating_add(evidence.max_delay_ms) < at_ms),
             );
+            let is_resource = request.target.is_emulated() && is_essential(&request.target);
             let kind = match (request.is_by_service, is_in_check(at_ms)) {
                 _ if request.target.reads_setting() => TrafficKind::Setting,
-                _ if request.target.is_emulated() && is_essential(&request.target) => {
-                    TrafficKind::Resource
-                }
+                _ if is_resource => TrafficKind::Resource,
                 _ if !uses_key(&request.target.operation) => return None,
                 (true, true) => return None,
                 (true, false) => TrafficKind::ByService,
@@ -161,6 +160,7 @@ impl<'a> HeldOutage<'a> {
                     operation: request.target.operation.clone(),
                     key: request.key_name().to_owned(),
                     context: request.context.clone(),
+                    is_resource,
                 },
                 purpose: request.purpose(),
                 is_to_lost_region: loss.lost.contains(&request.target.region),

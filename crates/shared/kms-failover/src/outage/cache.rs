@@ -14,6 +14,8 @@ pub struct KeyJob {
     pub key: String,
     /// The names in its encryption context.
     pub context: Vec<String>,
+    /// Whether `key` is a secret, a parameter, a bucket, a table or a queue instead.
+    pub is_resource: bool,
 }
 
 /// What a request shows.
@@ -25,7 +27,7 @@ pub enum TrafficKind {
     ForCheck,
     /// A service such as S3 has sent it, so the program has no cache of its result.
     ByService,
-    /// The read of a secret or a parameter, which the program may keep for good.
+    /// A read from another service. It may be of a setting, which the program may keep for good.
     Setting,
     /// Another request to a bucket, a table or a queue. Its client may fail at STS, unseen.
     Resource,
@@ -114,7 +116,7 @@ impl CacheState {
 impl KeyJob {
     /// Returns a word that names it in every drill. A key's id would be another each time.
     pub fn name(&self) -> &str {
-        match self.operation.starts_with("Get") && !self.key.is_empty() {
+        match self.is_resource && !self.key.is_empty() {
             true => &self.key,
             false => &self.operation,
         }
@@ -240,6 +242,7 @@ mod tests {
             operation: parts.next().unwrap(),
             key: parts.next().unwrap(),
             context: parts.collect(),
+            is_resource: false,
         }
     }
 

@@ -28,9 +28,11 @@ impl RequestTarget {
         (&self.service, &self.region, &self.key) == (&other.service, &other.region, &other.key)
     }
 
-    /// Whether it reads a secret or a parameter.
+    /// Whether it reads data of another service, which may be a setting.
     pub fn reads_setting(&self) -> bool {
-        matches!(self.service.as_str(), "secretsmanager" | "ssm") && returns_data(self)
+        let lookups = ["GetQueue", "GetBucket"];
+        let is_lookup = lookups.iter().any(|it| self.operation.starts_with(it));
+        self.is_emulated() && is_essential(self) && returns_data(self) && !is_lookup
     }
 
     /// Whether it asks STS for credentials.

@@ -637,20 +637,23 @@ fn a_health_check_in_a_survivor_does_not_outlast_a_cached_key() {
 
 #[test]
 fn a_setting_from_the_start_may_be_cached_unless_the_user_names_it() {
-    let mut run = Simulation::run(correct());
-    let mut read = request("ssm:GetParameter", HOME, RequestResult::Succeeded);
-    (read.at_ms, read.target.key) = (1_001, Some("database".into()));
-    run.evidence.add(read);
-    for (word, expected) in [
-        ("other", NotChecked),
-        ("Decrypt", NotChecked),
-        ("database", Shown),
-        ("/database", Shown),
-    ] {
-        run.read_once = vec![word.into()];
-        let serving = run.judge(true, &[]).claims[0].clone();
-        assert_eq!(serving.state, expected, "{word}");
-        assert!(expected == Shown || serving.evidence.ends_with("--read-once database"));
+    for operation in ["ssm:GetParameter", "s3:GetObject", "dynamodb:Query"] {
+        let mut run = Simulation::run(correct());
+        let mut read = request(operation, HOME, RequestResult::Succeeded);
+        read.at_ms = 1_001;
+        read.target.key = Some("database".into());
+        run.evidence.add(read);
+        for (word, expected) in [
+            ("other", NotChecked),
+            ("Decrypt", NotChecked),
+            ("database", Shown),
+            ("/database", Shown),
+        ] {
+            run.read_once = vec![word.into()];
+            let serving = run.judge(true, &[]).claims[0].clone();
+            assert_eq!(serving.state, expected, "{operation} {word}");
+            assert!(expected == Shown || serving.evidence.ends_with("--read-once database"));
+        }
     }
 }
 
@@ -854,8 +857,8 @@ fn each_kind_of_message_from_the_outage_must_be_read() {
     ] {
         let mut run = Simulation::run(correct());
         let mut send = |is_after_return, used: KeyUse| {
-            let (operation, region) = (&used.request.operation, used.key.region.as_str());
-            let sent = request(operation, region, RequestResult::Succeeded);
+            let region = used.key.region.as_str();
+            let sent = request(&used.request.operation, region, RequestResult::Succeeded);
             run.evidence.add(RecordedRequest {
                 at_ms: match is_after_return {
                     true => run.now_ms,

@@ -185,12 +185,12 @@ impl Comeback<'_> {
         let writes = self.evidence.data.outage_writes(&self.evidence.losses);
         let is_accepted = |key: KeyId| self.run.accepts(&self.evidence.data.names_of(key));
         let mut wanted = writes.iter().filter(|(key, _)| !is_accepted(key.key));
-        let doubt = wanted.find_map(|(_, writes)| {
+        let doubt = wanted.find_map(|(key, writes)| {
             match writes.has_unchecked && read.is_disjoint(&writes.items) {
                 true => Some(OutageWritesUnchecked(self.lost.clone())),
                 false => writes
                     .needs_keyring(&read)
-                    .then(|| KeyringUntried(self.lost.clone())),
+                    .then(|| KeyringUntried(self.lost.clone(), key.key)),
             }
         });
         // What it writes under a key that it has unwrapped leaves no trace in KMS.

@@ -234,7 +234,7 @@ pub(crate) enum Statement {
     NoReturn,
     NotServing,
     OutageWritesUnchecked(Regions),
-    KeyringUntried(Regions),
+    KeyringUntried(Regions, KeyId),
     UnwrappedKeyUntried(Regions),
     OutageWritesUnreadable(Regions, Obstacle),
     NotReplicated(Box<RequestTarget>, Regions),

@@ -207,7 +207,7 @@ pub(super) fn sentence(statement: &Statement) -> String {
         ),
         MayRefreshLater { held_ms, jobs } => format!(
             "It may have served from a cache: for {}, it did not repeat {} in a surviving Region; \
-             raise --hold, or, if it never refreshes that, pass {}",
+             raise --hold, or, if it can keep its first result for good, pass {}",
             time(*held_ms),
             Vec::from_iter(jobs.iter().map(job)).join(", "),
             Vec::from_iter(BTreeSet::from_iter(
@@ -358,10 +358,10 @@ pub(super) fn sentence(statement: &Statement) -> String {
              read some of that, or --waive return",
             names(lost)
         ),
-        KeyringUntried(lost) => format!(
+        KeyringUntried(lost, key) => format!(
             "It may select data keys by their ARN, as a keyring does, and nothing shows that it \
-             accepts those from the outage in {}; let your --check read a record from the outage \
-             for each encryption context, or --waive return if it does not store them",
+             accepts those of key {key} from the outage in {}; let your --check read a record from \
+             the outage for each key and encryption context, or --waive return if it stores none",
             names(lost)
         ),
         UnwrappedKeyUntried(lost) => format!(
