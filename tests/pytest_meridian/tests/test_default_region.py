@@ -48,6 +48,7 @@ def test_no_other_fault_or_request_is_an_error():
         ("os.getenv('AWS_REGION', 'eu-west-1')", True),
         ("boto3.Session()._session.get_scoped_config()", True),
         ("boto3.client('kms')", True),
+        ("unittest.mock.Mock(wraps=boto3.client)('kms')", True),
         ("del os.environ['AWS_DEFAULT_REGION']; boto3.Session().region_name", True),
         ("boto3.client('kms', 'eu-west-1')", False),
         ("boto3.Session(region_name='eu-west-1').client('kms')", False),

@@ -548,6 +548,11 @@ def test_an_outage_that_misses_the_program_is_an_error_in_a_clean_shell(pytester
             kms_chaos.kill("eu-west-1")
             boto3.client("kms").list_keys()
 
+        def test_request_on_its_way(kms_chaos, kms_client):
+            kms = kms_client()
+            kms.meta.events.register("before-send", lambda **_: kms_chaos.kill("eu-west-1"))
+            kms.list_keys()
+
         def test_child(kms_chaos):
             kms_chaos.kill("eu-west-1")
             subprocess.check_call([sys.executable, "-c", "import boto3; boto3.client('kms').list_keys()"])
@@ -562,7 +567,7 @@ def test_an_outage_that_misses_the_program_is_an_error_in_a_clean_shell(pytester
         """
     )
     results = failures(pytester, "--meridian-regions=us-east-1,eu-west-1")
-    assert results.pop("test_unaffected") is None
+    assert [results.pop(name) for name in ("test_unaffected", "test_request_on_its_way")] == [None, None]
     assert ["allow_unused" in (failure or "") for failure in results.values()] == [True] * 3, results
 
 

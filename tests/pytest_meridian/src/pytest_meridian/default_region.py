@@ -50,8 +50,9 @@ class DefaultRegion:
         # These would choose the default Region without the plugin.
         self._displaced_regions: set[str] = set()
         self._displaced_profiles: set[str] = set()
-        #: The number of KMS requests that this process has sent to each Region since the first fault.
+        #: The number of KMS requests that this process has sent to each Region, and of those since the first fault.
         self.sent: collections.Counter[str] = collections.Counter()
+        self._sent_later: collections.Counter[str] = collections.Counter()
         self._called: set[str] = set()
         # The variables' values during the requests, because the test may restore them before it ends.
         self._variable_regions: set[str] = set()
@@ -63,15 +64,16 @@ class DefaultRegion:
             self._displaced_profiles.add(os.getenv("AWS_DEFAULT_PROFILE") or os.getenv("AWS_PROFILE") or "default")
 
     def note_request(self, region: str) -> None:
+        self.sent[region] += 1
         if all(cluster.last_call_before_faults is None for cluster in self._clusters()):
             return
-        self.sent[region] += 1
+        self._sent_later[region] += 1
         if not isinstance(region, PluginRegion):
             self._called.add(region)
             self._variable_regions |= _variable_regions()
 
     def forget(self) -> None:
-        self.sent.clear()
+        self._sent_later.clear()
         self._called.clear()
         self._variable_regions.clear()
 
@@ -107,9 +109,12 @@ class DefaultRegion:
         ]
 
     def _called_by_children(self, cluster: Cluster) -> set[str]:
-        later = (call for call in cluster.calls() if call["id"] > (cluster.last_call_before_faults or 0))
         # A caller with a dot is a service.
-        return set(collections.Counter(call["region"] for call in later if "." not in call["caller"]) - self.sent)
+        calls = [call for call in cluster.calls() if "." not in call["caller"]]
+        later = (call["region"] for call in calls if call["id"] > (cluster.last_call_before_faults or 0))
+        # A request that a thread has signed before the fault may arrive after it, so the totals must differ too.
+        in_total = collections.Counter(call["region"] for call in calls) - self.sent
+        return set((collections.Counter(later) - self._sent_later) & in_total)
 
 
 def _variable_regions() -> set[str]:

@@ -75,7 +75,7 @@ def _read_setting(read: Callable[..., Any], session: Any, logical_name: str, *ar
     value = read(session, logical_name, *args, **kwargs)
     # A Region that the caller has given to its session is no default.
     if logical_name == "region" and value and not session.instance_variables().get("region"):
-        _note(value, SDKS)
+        _note(value, (*SDKS, "unittest"))
     return value
 
 
