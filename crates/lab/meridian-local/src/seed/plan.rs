@@ -330,7 +330,7 @@ fn key_changes<'a>(entry: &'a SeedEntry<'a>, found: Option<&ObservedKey>) -> Vec
     let has_switch = state != "PendingImport" || imports;
     // The removal of `Enabled: true` does not ask for a key that a client has disabled.
     let is_dropped = key.is_enabled.is_none()
-        && old.and_then(|old| old.digests.get(ENABLED)) == Some(&digest(&true.into()));
+        && old.and_then(|old| old.digests.get(ENABLED)) == Some(&digest(&false.into()));
     if has_switch
         && !is_dropped
         && is_edited(old, new, ENABLED)

@@ -18,7 +18,8 @@ pub(super) enum SeedRefusal {
     )]
     FixedField(&'static str, String),
     #[error(
-        "key {0} is pending deletion; undo the edit of its entry, which it can take after a start and CancelKeyDeletion"
+        "key {0} is pending deletion, so it cannot take its entry; remove that, or start without \
+         the seed and call CancelKeyDeletion"
     )]
     PendingDeletion(String),
     #[error(

@@ -71,9 +71,9 @@ impl SeedKey {
             ("policy", json!(self.policy)),
             ("tags", json!(self.tags)),
         ];
-        // Only if set, because legacy records lack them.
+        // Only if set, because legacy records lack them. The first holds whether it is disabled.
         let flags = [
-            (ENABLED, self.is_enabled),
+            (ENABLED, self.is_enabled.map(|it| !it)),
             (ROTATION, self.rotates.then_some(true)),
         ];
         let flags = flags.map(|(field, value)| Some((field, json!(value?))));
