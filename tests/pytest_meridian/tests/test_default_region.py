@@ -29,8 +29,9 @@ def test_a_fault_in_a_default_region_either_meets_the_program_or_is_an_error(tar
 def test_an_outage_that_the_program_never_meets_is_an_error_if_its_region_is_in_doubt(target, home, source):
     doubt = {source: {home}}
     assert missed({target}, {home}, **doubt) == {(target, home)}
-    assert missed({target}, {home}) == missed({target}, {home, target}, **doubt) == set()
-    assert missed({target}, {home}, is_outage=False, **doubt) == set()
+    assert missed({target}, {home}) == missed({target}, {home}, is_outage=False, **doubt) == set()
+    # If the plugin may have moved the program, a look at the lost Region excuses nothing.
+    assert bool(missed({target}, {home, target}, **doubt)) == (source == "overriding")
 
 
 def test_no_other_fault_or_request_is_an_error():

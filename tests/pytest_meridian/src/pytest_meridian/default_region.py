@@ -33,10 +33,10 @@ class RegionEvidence(NamedTuple):
         """Pairs each faulted Region with another that the program has called, and may have taken instead."""
 
         def rivals(target: str) -> Set[str]:
+            if target not in self.defaults:
+                return self.overriding if fault.is_outage else set()
             is_unmet = fault.is_outage and target not in self.called
-            if target in self.defaults:
-                return self.read | self.ever_read if is_unmet else self.read
-            return self.overriding if is_unmet else set()
+            return self.read | self.ever_read if is_unmet else self.read
 
         return {(target, it) for target in fault.regions for it in (rivals(target) & self.called) - fault.regions}
 
