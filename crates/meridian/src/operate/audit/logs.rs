@@ -145,12 +145,6 @@ impl Memories {
             .filter(move |name| has_id(name))
     }
 
-    /// Says whose stored hashes an error is about.
-    pub(super) fn unreadable(name: &LogName) -> impl Fn(io::Error) -> Failure {
-        let directory = Path::new("remembered").join(name.to_string());
-        move |source| unreadable(&directory)(source)
-    }
-
     /// As it is remembered by who remembers most.
     pub(super) fn read(&self, name: &LogName) -> Result<Option<RememberedLog>, Failure> {
         let end = |log: &RememberedLog| log.records.end;

@@ -3,7 +3,7 @@
 use hex::FromHex;
 use kms_audit::{LogEnd, LostLogChange, Problem, RememberedLog, Verdict};
 use serde::Serialize;
-use std::io;
+use std::{io, ops::Range};
 
 /// The newest records of a lost node, which never reached the backups.
 #[derive(Serialize)]
@@ -13,14 +13,14 @@ pub(super) struct LostTail {
     pub(super) after: Option<String>,
 }
 
-/// Removes the problems about records that were never imported, or that retention has deleted.
+/// Judges a log without the records that were never imported, or that retention has deleted.
 /// `last_found` is the hash of the last record in the files.
-pub(super) fn excuse(
-    verdict: &mut Verdict,
+pub(super) fn judge(
+    verdict_of_part: impl FnOnce(Range<u64>) -> Verdict,
     remembered: &RememberedLog,
     last_found: Option<&[u8; 32]>,
     changes: &[LostLogChange],
-) -> io::Result<LostTail> {
+) -> io::Result<(Verdict, LostTail)> {
     let remembered_until = remembered.records.end;
     let hash = |end: &LogEnd| <[u8; 32]>::from_hex(&end.last_record).ok();
     let ends = changes.iter();
@@ -46,9 +46,7 @@ pub(super) fn excuse(
         }
     }
     let kept = deleted_until..imported_until;
-    let is_excused =
-        |it: &Problem| matches!(it, Problem::Dropped { record } if !kept.contains(record));
-    verdict.problems.retain(|problem| !is_excused(problem));
+    let mut verdict = verdict_of_part(kept.clone());
     let has_end = imported
         .zip(last_found)
         .is_some_and(|(end, leaf)| hash(end) == Some(*leaf));
@@ -56,8 +54,9 @@ pub(super) fn excuse(
         let record = remembered_until + verdict.not_covered;
         verdict.problems.push(Problem::Dropped { record });
     }
-    Ok(LostTail {
+    let tail = LostTail {
         records: remembered_until.saturating_sub(imported_until),
         after: imported.and_then(|end| end.last_event_time.clone()),
-    })
+    };
+    Ok((verdict, tail))
 }

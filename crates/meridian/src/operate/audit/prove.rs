@@ -86,7 +86,7 @@ fn find_in(
     };
     for name in memories.names_of(log) {
         if let Some(known) = memories.read(name)?
-            && let Some(proof) = known.prove(&record).map_err(Memories::unreadable(name))?
+            && let Some(proof) = known.prove(&record).map_err(unreadable(&known.directory))?
         {
             return Ok(Some((record, proof)));
         }

@@ -249,7 +249,7 @@ fn judge(
         let Some(remembered) = memories.read(name)? else {
             continue;
         };
-        let failed = Memories::unreadable(name);
+        let failed = unreadable(&remembered.directory);
         // Retention deletes the directory of an imported log with its last file.
         let (text, comparison) = match log.directory.exists() {
             true => LogText::read(&log.directory, log.node, |found| remembered.compare(found))
@@ -262,21 +262,29 @@ fn judge(
         if deleted_until < text.said_deleted_until() {
             thread::sleep(UNTIL_REMEMBERED);
             if let Some(later) = memories.read(name)? {
-                deleted_until = text.deleted_until(&later).map_err(&failed)?;
+                deleted_until = text
+                    .deleted_until(&later)
+                    .map_err(unreadable(&later.directory))?;
             }
         }
-        let mut verdict = comparison.verdict(remembered.records.start, deleted_until);
+        let first = remembered.records.start;
+        let (verdict, lost_tail) = if imports.is_empty() {
+            (comparison.verdict(first, deleted_until), None)
+        } else {
+            let of_part = |kept| comparison.verdict_of_part(first, deleted_until, kept);
+            let judged = lost_log::judge(of_part, &remembered, text.last.as_ref(), imports);
+            let (verdict, tail) = judged.map_err(&failed)?;
+            (verdict, Some(tail))
+        };
         // Every record has random ids: one that is remembered tells whose the files are.
         if log.id.is_none() && verdict.genuine == 0 {
             continue;
         }
         let signers = keys.map(|keys| keys.signers(&remembered.checkpoint));
-        let lost_tail = (!imports.is_empty())
-            .then(|| lost_log::excuse(&mut verdict, &remembered, text.last.as_ref(), imports));
         return Ok(Some(Judged {
             name: name.clone(),
             signers: signers.transpose()?,
-            lost_tail: lost_tail.transpose().map_err(&failed)?,
+            lost_tail,
             directory: log.directory.clone(),
             lost_log_changes: text.lost_log_changes(&comparison),
             text,

@@ -4,7 +4,10 @@
 //! Nothing beside the records is believed: neither their places nor the tree that lies beside them.
 
 use kms_tlog::Hash;
-use std::collections::{HashMap, HashSet};
+use std::{
+    collections::{HashMap, HashSet},
+    ops::Range,
+};
 
 use super::compare::Comparison;
 
@@ -55,6 +58,13 @@ impl Comparison {
     /// far as the node says that it has deleted them: `deleted_until`. One that is missing behind a
     /// record that is there did not go by its age.
     pub fn verdict(&self, first: u64, deleted_until: u64) -> Verdict {
+        self.verdict_of_part(first, deleted_until, 0..u64::MAX)
+    }
+
+    /// The same for a log that needs to have only the records `kept`, such as an imported one.
+    pub fn verdict_of_part(&self, first: u64, deleted_until: u64, kept: Range<u64>) -> Verdict {
+        let is_excused =
+            |it: &Problem| matches!(it, Problem::Dropped { record } if !kept.contains(record));
         let record = |place: usize| first + place as u64;
         let moved = self.moved();
         let (moved_lines, moved_places): (HashSet<_>, HashSet<_>) = moved.iter().copied().unzip();
@@ -85,7 +95,9 @@ impl Comparison {
                 (0, usize::MAX)
             };
             let unknown = unknown.skip(skipped).take(judged);
-            verdict.problems.extend(pair(gone, unknown));
+            verdict
+                .problems
+                .extend(pair(gone, unknown).filter(|it| !is_excused(it)));
         }
         verdict.problems.sort_by_key(place_of);
         verdict
@@ -107,16 +119,13 @@ impl Comparison {
 fn pair(
     mut gone: impl Iterator<Item = u64>,
     mut unknown: impl Iterator<Item = usize>,
-) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    loop {
-        problems.push(match (gone.next(), unknown.next()) {
-            (Some(record), Some(found)) => Problem::Changed { record, found },
-            (Some(record), None) => Problem::Dropped { record },
-            (None, Some(found)) => Problem::Added { found },
-            (None, None) => return problems,
-        });
-    }
+) -> impl Iterator<Item = Problem> {
+    std::iter::from_fn(move || match (gone.next(), unknown.next()) {
+        (Some(record), Some(found)) => Some(Problem::Changed { record, found }),
+        (Some(record), None) => Some(Problem::Dropped { record }),
+        (None, Some(found)) => Some(Problem::Added { found }),
+        (None, None) => None,
+    })
 }
 
 fn place_of(problem: &Problem) -> (u64, usize) {
@@ -143,6 +152,22 @@ mod tests {
 
     fn verify(found: &[Hash], stored: &[Hash], first: u64, deleted_until: u64) -> Verdict {
         compare(found, stored, first).verdict(first, deleted_until)
+    }
+
+    #[test]
+    fn the_deleted_part_of_an_import_takes_no_memory_and_excuses_no_change() {
+        let stored = Vec::from_iter((0..900_u32).map(|n| leaf(&n.to_be_bytes())));
+        let problems = |found: &[Hash], kept| {
+            let comparison = compare(found, &stored, 0);
+            comparison.verdict_of_part(0, 0, kept).problems
+        };
+        assert_eq!(problems(&[], 900..900).capacity(), 0);
+        assert_eq!(problems(&[], 899..900), [Problem::Dropped { record: 899 }]);
+        let changed = Problem::Changed {
+            record: 0,
+            found: 0,
+        };
+        assert_eq!(problems(&log("x"), 900..900), [changed]);
     }
 
     /// Every fifth record has the text of the one before it.

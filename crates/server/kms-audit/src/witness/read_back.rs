@@ -38,8 +38,7 @@ pub struct LogText {
     pub last: Option<Hash>,
     /// The files, and which line of all is their first.
     files: Vec<(PathBuf, usize)>,
-    /// The line and the hash of each record of a deletion, and up to which record it goes.
-    deletions: Vec<(usize, Hash, u64)>,
+    deletions: Vec<DeletionRecord>,
     /// The line of each record about a lost log, and what it says.
     lost_log_changes: Vec<(usize, LostLogChange)>,
     /// What is wrong with files as a whole. The others are read all the same.
@@ -48,9 +47,18 @@ pub struct LogText {
     lacks_file: bool,
 }
 
+#[derive(Debug, Clone)]
+struct DeletionRecord {
+    hash: Hash,
+    /// The first record that the node has kept.
+    until: u64,
+}
+
 /// What somebody remembers of a log. It reads the hashes a file at a time.
 #[derive(Debug)]
 pub struct RememberedLog {
+    /// Where the hashes are stored.
+    pub directory: PathBuf,
     /// Which records are remembered, from 0.
     pub records: Range<u64>,
     /// The oldest first.
@@ -125,7 +133,7 @@ impl LogText {
             let hash = leaf(&line);
             leaves.push(hash);
             self.deletions
-                .extend(deletion(&line).map(|until| (self.lines, hash, until)));
+                .extend(deletion(&line).map(|until| DeletionRecord { hash, until }));
             self.lost_log_changes
                 .extend(lost_log_change(&line).map(|change| (self.lines, change)));
             self.lines += 1;
@@ -136,17 +144,17 @@ impl LogText {
 
     /// Up to which record the log says that the node has deleted the oldest.
     pub fn said_deleted_until(&self) -> u64 {
-        self.deletions.iter().map(|it| it.2).max().unwrap_or(0)
+        self.deletions.iter().map(|it| it.until).max().unwrap_or(0)
     }
 
     /// How much of that counts: anybody can write such a line, and only one that is remembered
     /// excuses records that are.
     pub fn deleted_until(&self, remembered: &RememberedLog) -> io::Result<u64> {
         let forgotten = self.said_deleted_until().min(remembered.records.start);
-        let open = self.deletions.iter().filter(|it| it.2 > forgotten);
-        let known = remembered.numbers(open.clone().map(|it| it.1))?;
-        let known = open.filter(|it| known.contains_key(&it.1));
-        Ok(known.map(|it| it.2).fold(forgotten, u64::max))
+        let open = self.deletions.iter().filter(|it| it.until > forgotten);
+        let known = remembered.numbers(open.clone().map(|it| it.hash))?;
+        let known = open.filter(|it| known.contains_key(&it.hash));
+        Ok(known.map(|it| it.until).fold(forgotten, u64::max))
     }
 
     /// Returns the changes of lost logs whose records are remembered. Anyone can write others.
@@ -205,6 +213,7 @@ impl RememberedLog {
         parts.reverse();
         let before = before.ok_or_else(|| invalid("no record hashes are stored"))?;
         Ok(Self {
+            directory: directory.to_owned(),
             records: before.size()..signed.size,
             parts,
             before,
