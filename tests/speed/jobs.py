@@ -33,9 +33,9 @@ def sizes(options: Namespace, usual: int) -> list[int]:
     return [drawn // 10 + 1] if options.short else [drawn, 10 * drawn]
 
 
-def meridian(cluster: Cluster, *words: object, exits: tuple[int, ...] = (0,)) -> Job:
+def meridian(cluster: Cluster, *words: object, exits: tuple[int, ...] = (0,), says: str = "") -> Job:
     env = cluster.env() | {"MERIDIAN_DATA_DIR": str(cluster.data_dir)}
-    return command(settings.BINARY, *words, env=env, exits=exits)
+    return command(settings.BINARY, *words, env=env, exits=exits, says=says)
 
 
 def curl(cluster: Cluster, requests: list[Request], url: str = "", callers: int = 16) -> Job:
@@ -95,9 +95,10 @@ def history(options: Namespace) -> None:
                 ("key safe-to-delete", [keys[0]], search),
                 ("status --if-lost", [HOME], search),
             ]:
-                # These two give a verdict about the keys, which are in use and have no third member.
-                exits = (0, 1, 3) if name.endswith(("delete", "lost")) else (0,)
-                ours = meridian(cluster, *name.split(), *words, exits=exits)
+                # Each of the records is a use of a replicated key.
+                verdicts = {"key safe-to-delete": "the key is in use", "status --if-lost": r"\d would succeed"}
+                exits = (1,) if name == "key safe-to-delete" else (0,)
+                ours = meridian(cluster, *name.split(), *words, exits=exits, says=verdicts.get(name, ""))
                 measure(options.turns, f"`{name}` with {records:,} records", ours, *floor)
 
 
@@ -119,14 +120,19 @@ def inventory(options: Namespace) -> None:
         seed, phases = seed_requests(random.Random(options.seed), count)
         ids = [members["KeyId"] for _, _, members in phases[1]]
 
-        def start(is_seeded: bool, seed: str = seed, phases: list[list[Request]] = phases) -> Cost:
-            with planned(settings.REGIONS, nodes=1) as cluster:
-                (path := cluster.data_dir.with_name("seed.toml")).write_text(seed)
-                seconds = timed(lambda: cluster.up(*(["--seed", path] if is_seeded else [])))().seconds
-                return Cost(seconds + sum(curl(cluster, it)().seconds for it in ([] if is_seeded else phases)))
+        def by_script(phases: list[list[Request]] = phases) -> Cost:
+            with running(settings.REGIONS, flags=(), nodes=1) as cluster:
+                return Cost(sum(curl(cluster, it)().seconds for it in phases))
 
-        ours, floor = (functools.partial(start, is_seeded) for is_seeded in (True, False))
-        measure(options.turns, f"`local up --seed` with {count} keys", ours, "a start and curl", floor)
+        def start_s(seed: str | None) -> float:
+            with planned(settings.REGIONS, nodes=1) as cluster:
+                (path := cluster.data_dir.with_name("seed.toml")).write_text(seed or "")
+                return timed(lambda: cluster.up(*(["--seed", path] if seed else [])))().seconds
+
+        def by_seed(seed: str = seed) -> Cost:
+            return Cost(start_s(seed) - start_s(None))
+
+        measure(options.turns, f"What a seed of {count} keys adds to `local up`", by_seed, "curl", by_script)
         with running(settings.REGIONS, flags=(), nodes=1) as cluster:
             for phase in phases:
                 curl(cluster, phase)()
@@ -207,7 +213,9 @@ def fronts(options: Namespace) -> None:
             direct = "curl at the endpoint", curl(cluster, requests, callers=1)
             through_agent = curl(cluster, requests, f"http://{agent}", callers=1)
             measure(options.turns, f"{count} Encrypt requests through the agent", through_agent, *direct)
-            plugin = command("h2load", f"-n{count}", f"--base-uri=unix:{socket}", *grpc, f"{service}/Encrypt")
+            bodies = rf"\({count * len(ask(f'{service}/Encrypt'))}\) data"
+            load = ["h2load", f"-n{count}", f"--base-uri=unix:{socket}", *grpc, f"{service}/Encrypt"]
+            plugin = command(*load, says=bodies)
             measure(options.turns, f"{count} Encrypt requests through the Kubernetes plugin", plugin, *direct)
             floor = "each node's GET /health", command("curl", "-fsS", *health * count)
             token = ["--header", f"Authorization: Bearer {env['MERIDIAN_CONTROL_TOKEN']}"]

@@ -1,12 +1,15 @@
 """Collects each job's cost beside that of its peer or floor, and prints the worst ratio first."""
 
 import pathlib
+import re
 import statistics
 import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
+
+from speed.workflows import duration_s
 
 
 class Cost(NamedTuple):
@@ -43,7 +46,9 @@ class Row(NamedTuple):
 ROWS: list[Row] = []
 
 
-def command(*words: object, env: Mapping[str, str] | None = None, exits: tuple[int, ...] = (0,)) -> Job:
+def command(*words: object, env: Mapping[str, str] | None = None, exits: tuple[int, ...] = (0,), says: str = "") -> Job:
+    """`says` is a pattern for the end of its output, where the exit code does not show that it did the job."""
+
     def run() -> Cost:
         # A child's own peak would include that of this process, from before its exec.
         with tempfile.NamedTemporaryFile() as peak, tempfile.TemporaryFile() as output:
@@ -51,20 +56,16 @@ def command(*words: object, env: Mapping[str, str] | None = None, exits: tuple[i
             began = time.monotonic()
             done = subprocess.run(measured, env=env, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
             seconds = time.monotonic() - began
-            output.seek(max(0, output.tell() - 2000))
-            assert done.returncode in exits, f"{words} exited with {done.returncode}: {output.read()!r}"
+            output.seek(max(0, output.tell() - 20_000))
+            end = output.read().decode(errors="replace")
+            assert done.returncode in exits and re.search(says, end), f"{words} exited with {done.returncode}: {end}"
             return Cost(seconds, int(pathlib.Path(peak.name).read_text()) / 1024)
 
     return run
 
 
 def timed(action: Callable[[], object]) -> Job:
-    def run() -> Cost:
-        began = time.monotonic()
-        action()
-        return Cost(time.monotonic() - began)
-
-    return run
+    return lambda: Cost(duration_s(action))
 
 
 def measure(turns: int, name: str, ours: Job, floor_name: str, floor: Job) -> None:
