@@ -1,8 +1,12 @@
 //! Reduces a node's audit records to the requests that some policy or grant can tell apart.
 
+use memchr::{memchr, memmem::Finder};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::{HashMap, hash_map::Entry};
+use std::{
+    collections::{HashMap, hash_map::Entry},
+    sync::LazyLock,
+};
 
 use crate::{
     account::IamName,
@@ -11,6 +15,9 @@ use crate::{
     tested::{CallClass, Tested},
     traffic::{Call, increase},
 };
+
+const MAX_KNOWN_LINES: usize = 4_096;
+const MAX_KNOWN_LINE_BYTES: usize = 4_096;
 
 /// A successful request that depends on its Region.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -53,7 +60,10 @@ pub type RequestGroups = Vec<(Request, u64)>;
 /// Collects [`RequestGroups`] of a bounded size.
 pub struct Grouper<'a> {
     tested: &'a Tested,
-    groups: HashMap<Class, (Request, u64)>,
+    groups: RequestGroups,
+    positions: HashMap<Class, usize>,
+    /// The groups of recent lines, by their [`lasting_text`]. Parsing is most of the cost.
+    known_lines: HashMap<Vec<u8>, Vec<usize>>,
     free_bytes: usize,
 }
 
@@ -68,53 +78,41 @@ impl<'a> Grouper<'a> {
     pub fn new(tested: &'a Tested, max_bytes: usize) -> Self {
         Self {
             tested,
-            groups: HashMap::new(),
+            groups: Vec::new(),
+            positions: HashMap::new(),
+            known_lines: HashMap::new(),
             free_bytes: max_bytes,
         }
     }
 
     /// Adds one line of an audit log. Returns `false` if it is not a record.
     pub fn add_line(&mut self, line: &[u8]) -> bool {
+        let text = lasting_text(line);
+        if let Some(known) = text.as_ref().and_then(|it| self.known_lines.get(it)) {
+            known
+                .iter()
+                .for_each(|at| count_in(&mut self.groups, *at, 1));
+            return true;
+        }
         let Ok(fields @ Value::Object(_)) = serde_json::from_slice(line) else {
             return false;
         };
-        let record = Record::new(fields);
-        // The console describes every key, and nothing depends on that.
-        let is_look = record.text("eventName") == Some("DescribeKey")
-            && record
-                .text("userAgent")
-                .is_some_and(|agent| agent.starts_with("meridian-console/"));
-        if is_look || record.text("errorCode").is_some() {
-            return true;
+        let requests = requests(&Record::new(fields)).into_iter();
+        let positions = requests.map(|it| self.insert(it, 1)).collect();
+        if self.known_lines.len() == MAX_KNOWN_LINES {
+            self.known_lines.clear();
         }
-        for request in sessions(&record) {
-            self.add(request, 1);
-        }
-        let identity = record.field("userIdentity");
-        match record.calls_at_node() {
-            Ok(_) if !record.field("additionalEventData").at("xksProxy").is_null() => {
-                let tenant = identity.text("invokedBy").to_owned();
-                self.add(Request::Proxied { tenant }, 1);
-            }
-            Ok(_)
-                if identity.text("type") == "Root" && !identity.at("sessionContext").is_null() =>
-            {
-                let root = identity.text("arn").to_owned();
-                self.add(Request::ByRootSession { root }, 1);
-            }
-            Ok(calls) => {
-                let is_user = identity.text("type") == "IAMUser";
-                let user_id = identity.optional("principalId").filter(|_| is_user);
-                self.add(Request::Key { calls, user_id }, 1);
-            }
-            Err(NoCall::NotUnderstood(_)) => self.add(Request::NotUnderstood, 1),
-            Err(NoCall::Irrelevant(_)) => {}
-        }
+        self.known_lines.extend(text.map(|it| (it, positions)));
         true
     }
 
     /// Adds `count` requests of one kind.
-    pub fn add(&mut self, mut request: Request, count: u64) {
+    pub fn add(&mut self, request: Request, count: u64) {
+        self.insert(request, count);
+    }
+
+    /// Returns the position of their group.
+    fn insert(&mut self, mut request: Request, count: u64) -> usize {
         let class = match &mut request {
             Request::Key { calls, user_id } => {
                 calls.iter_mut().for_each(|call| self.tested.reduce(call));
@@ -123,22 +121,81 @@ impl<'a> Grouper<'a> {
             }
             other => Class::Other(other.clone()),
         };
-        match self.groups.entry(class) {
-            Entry::Occupied(mut group) => increase(&mut group.get_mut().1, count),
-            Entry::Vacant(group) => {
+        let position = match self.positions.entry(class) {
+            Entry::Occupied(position) => *position.get(),
+            Entry::Vacant(position) => {
                 let bytes = serde_json::to_vec(&(&request, u64::MAX)).map_or(0, |json| json.len());
                 if bytes > self.free_bytes && request != Request::BeyondLimit {
-                    return self.add(Request::BeyondLimit, count);
+                    return self.insert(Request::BeyondLimit, count);
                 }
                 self.free_bytes = self.free_bytes.saturating_sub(bytes);
-                group.insert((request, count));
+                self.groups.push((request, 0));
+                *position.insert(self.groups.len() - 1)
             }
-        }
+        };
+        count_in(&mut self.groups, position, count);
+        position
     }
 
     pub fn finish(self) -> RequestGroups {
-        self.groups.into_values().collect()
+        self.groups
     }
+}
+
+fn count_in(groups: &mut RequestGroups, position: usize, count: u64) {
+    if let Some((_, total)) = groups.get_mut(position) {
+        increase(total, count);
+    }
+}
+
+/// Returns a node's record without its time and its ids, which no rule here reads.
+fn lasting_text(line: &[u8]) -> Option<Vec<u8>> {
+    static MEMBERS: LazyLock<[Finder<'_>; 3]> = LazyLock::new(|| {
+        [r#""eventTime":""#, r#""requestID":""#, r#""eventID":""#].map(Finder::new)
+    });
+    let mut text = Vec::with_capacity(line.len().min(MAX_KNOWN_LINE_BYTES));
+    let mut rest = Some(line).filter(|it| it.len() <= MAX_KNOWN_LINE_BYTES)?;
+    for member in &*MEMBERS {
+        let (kept, value) = rest.split_at_checked(member.find(rest)? + member.needle().len())?;
+        text.extend(kept);
+        rest = value.get(memchr(b'"', value)?..)?;
+        // One of the two is in an encryption context.
+        if member.find(rest).is_some() {
+            return None;
+        }
+    }
+    text.extend(rest);
+    Some(text)
+}
+
+fn requests(record: &Record) -> Vec<Request> {
+    // The console describes every key, and nothing depends on that.
+    let is_look = record.text("eventName") == Some("DescribeKey")
+        && record
+            .text("userAgent")
+            .is_some_and(|agent| agent.starts_with("meridian-console/"));
+    if is_look || record.text("errorCode").is_some() {
+        return Vec::new();
+    }
+    let identity = record.field("userIdentity");
+    let key_use = match record.calls_at_node() {
+        Ok(_) if !record.field("additionalEventData").at("xksProxy").is_null() => {
+            let tenant = identity.text("invokedBy").to_owned();
+            Some(Request::Proxied { tenant })
+        }
+        Ok(_) if identity.text("type") == "Root" && !identity.at("sessionContext").is_null() => {
+            let root = identity.text("arn").to_owned();
+            Some(Request::ByRootSession { root })
+        }
+        Ok(calls) => {
+            let is_user = identity.text("type") == "IAMUser";
+            let user_id = identity.optional("principalId").filter(|_| is_user);
+            Some(Request::Key { calls, user_id })
+        }
+        Err(NoCall::NotUnderstood(_)) => Some(Request::NotUnderstood),
+        Err(NoCall::Irrelevant(_)) => None,
+    };
+    sessions(record).chain(key_use).collect()
 }
 
 /// Returns what the record shows about the session that it starts or uses.
@@ -182,4 +239,48 @@ fn sessions(record: &Record) -> impl Iterator<Item = Request> {
         by: by.to_owned(),
     });
     [token, restricted, tagged, chained].into_iter().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    /// The members are in a node's order. A context may have their names.
+    fn line(number: usize, [name, value]: [&str; 2]) -> String {
+        let key = "arn:aws:kms:us-east-1:111122223333:key/1234abcd-12ab-34cd-56ef-1234567890ab";
+        format!(
+            r#"{{"eventTime":"{number}","eventName":"Encrypt","requestParameters":{{
+            "encryptionContext":{{"{name}":"{value}"}}}},"requestID":"{number}",
+            "eventID":"{number}","resources":[{{"ARN":"{key}"}}]}}"#
+        )
+    }
+
+    proptest! {
+        #[test]
+        fn lines_have_the_same_lasting_text_only_if_their_requests_are_equal(
+            names in prop::array::uniform2(prop::sample::select(
+                vec!["tenant", "eventTime", "requestID", "eventID", r#"\"requestID"#],
+            )),
+            values in prop::array::uniform2("[ab]"),
+        ) {
+            let lines = [0, 1].map(|it| line(it, [names[it], &values[it]]));
+            let [one, other] = lines.each_ref().map(|it| lasting_text(it.as_bytes()));
+            let parsed = lines.map(|it| requests(&Record::new(serde_json::from_str(&it).unwrap())));
+            prop_assert!(one.is_some() || names[0] != "tenant");
+            prop_assert!(one.is_none() || (one == other) == (parsed[0] == parsed[1]));
+        }
+    }
+
+    #[test]
+    fn a_repeated_request_is_counted_without_being_parsed_again() {
+        let tested = Tested::default();
+        let mut grouper = Grouper::new(&tested, usize::MAX);
+        for number in 0..9 {
+            assert!(grouper.add_line(line(number, ["tenant", ["a", "b"][number % 2]]).as_bytes()));
+        }
+        assert!(!grouper.add_line(&line(0, ["tenant", "a"]).as_bytes()[1..]));
+        assert_eq!(grouper.known_lines.len(), 2);
+        assert_eq!(grouper.finish().iter().map(|it| it.1).sum::<u64>(), 9);
+    }
 }
