@@ -67,6 +67,13 @@ def test_a_request_after_the_fault_excuses_nothing(kms_chaos: Chaos) -> None:
     boto3.client("kms", "eu-west-1").list_keys()
 
 
+def test_the_loss_of_each_region_in_turn(kms_chaos: Chaos) -> None:
+    for lost, other in (("us-east-1", "eu-west-1"), ("eu-west-1", "us-east-1")):
+        kms_chaos.kill(lost)
+        call_in(other)
+        kms_chaos.start(lost)
+
+
 def test_a_region_that_may_be_unused(kms_chaos: Chaos) -> None:
     kms_chaos.allow_unused("eu-west-1")
     kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)

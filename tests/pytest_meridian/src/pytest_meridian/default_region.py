@@ -96,8 +96,10 @@ class DefaultRegion:
             overriding={default} if overrider else set(),
             called=self._called | by_children,
         )
+        # A program whose default has an outage of its own has met a fault either way.
+        lost = {region for fault in cluster.fault_targets if fault.is_outage for region in fault.regions}
         # One by one, or a mild fault in one default Region would hide that the program has missed another.
-        missed = {it for fault in cluster.fault_targets for it in evidence.missed(fault)}
+        missed = {it for fault in cluster.fault_targets for it in evidence.missed(fault) if it[1] not in lost}
         return [
             f"the test has a fault in {target}, but its program has called {region}, which it may have taken for the"
             f" default Region (read by {readers[region]}), so the fault may have tested nothing. Put the program's"
