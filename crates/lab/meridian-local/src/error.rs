@@ -91,7 +91,7 @@ pub enum SeedError {
     #[error("a key of the seed file has neither an id nor an alias")]
     Nameless,
     /// A call for a key failed.
-    #[error("key `{name}` of the seed file: {error} Correct its entry, or undo the edit.")]
+    #[error("key `{name}` of the seed file: {error} After a refusal, correct or undo its entry.")]
     Call {
         /// Its id or alias.
         name: String,
