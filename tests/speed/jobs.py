@@ -213,7 +213,9 @@ def fronts(options: Namespace) -> None:
             direct = "curl at the endpoint", curl(cluster, requests, callers=1)
             through_agent = curl(cluster, requests, f"http://{agent}", callers=1)
             measure(options.turns, f"{count} Encrypt requests through the agent", through_agent, *direct)
-            bodies = rf"\({count * len(ask(f'{service}/Encrypt'))}\) data"
+            response = ask(f"{service}/Encrypt")
+            assert response, "the plugin refuses"
+            bodies = rf"\({count * len(response)}\) data"
             load = ["h2load", f"-n{count}", f"--base-uri=unix:{socket}", *grpc, f"{service}/Encrypt"]
             plugin = command(*load, says=bodies)
             measure(options.turns, f"{count} Encrypt requests through the Kubernetes plugin", plugin, *direct)

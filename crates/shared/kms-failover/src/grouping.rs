@@ -1,6 +1,6 @@
 //! Reduces a node's audit records to the requests that some policy or grant can tell apart.
 
-use memchr::{memchr, memmem::Finder};
+use memchr::memmem::Finder;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{
@@ -158,7 +158,8 @@ fn lasting_text(line: &[u8]) -> Option<Vec<u8>> {
     for member in &*MEMBERS {
         let (kept, value) = rest.split_at_checked(member.find(rest)? + member.needle().len())?;
         text.extend(kept);
-        rest = value.get(memchr(b'"', value)?..)?;
+        let is_plain = |it: &&u8| it.is_ascii_alphanumeric() || b"-:.".contains(it);
+        rest = value.get(value.iter().take_while(is_plain).count()..)?;
         // One of the two is in an encryption context.
         if member.find(rest).is_some() {
             return None;
