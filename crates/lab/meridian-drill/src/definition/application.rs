@@ -53,7 +53,7 @@ pub struct ApplicationPlan {
     #[serde(default)]
     pub accept_unreadable: Vec<String>,
     /// State that the application needs only its first read of this secret, parameter, bucket or
-    /// table. An operation, such as `Decrypt`, stands for those of its start. May be repeated.
+    /// table. `Decrypt` stands for those requests of its start. May be repeated.
     #[arg(long, value_name = "NAME")]
     #[serde(default)]
     pub read_once: Vec<String>,

@@ -56,7 +56,7 @@ pub enum CacheState {
     Unreached,
     /// One has, but the program still works without this job, which it ran before the outage.
     Unrepeated(KeyJob),
-    /// It has run these jobs only when it started. It may need them once, or cache their results.
+    /// It works without these reads, or jobs of its start. It may need them once, or cache them.
     ReadOnce(Vec<KeyJob>),
     /// Every job has run in a survivor, but none for a probe, so each may be a health check.
     Unprobed,
@@ -116,7 +116,12 @@ impl CacheState {
 impl KeyJob {
     /// Returns a word that names it in every drill. A key's id would be another each time.
     pub fn name(&self) -> &str {
-        match self.is_resource && !self.key.is_empty() {
+        // Only the first name of a batch is recorded, and it must not excuse the others.
+        let is_batch = self.operation == "GetParameters"
+            || ["Batch", "Transact"]
+                .iter()
+                .any(|it| self.operation.starts_with(it));
+        match self.is_resource && !self.key.is_empty() && !is_batch {
             true => &self.key,
             false => &self.operation,
         }
@@ -270,6 +275,19 @@ mod tests {
             "^Decrypt:declared@home Decrypt:declared@home",
         ] {
             assert!(matches!(with(jobs), Unrepeated(_)), "{jobs}");
+        }
+    }
+
+    #[test]
+    fn one_name_does_not_stand_for_a_batch() {
+        for (text, name) in [
+            ("GetParameter:a", "a"),
+            ("GetParameters:a", "GetParameters"),
+            ("BatchGetItem:a", "BatchGetItem"),
+        ] {
+            let mut read = job(text);
+            read.is_resource = true;
+            assert_eq!(read.name(), name);
         }
     }
 

@@ -30,9 +30,9 @@ impl RequestTarget {
 
     /// Whether it reads data of another service, which may be a setting.
     pub fn reads_setting(&self) -> bool {
-        let lookups = ["GetQueue", "GetBucket"];
-        let is_lookup = lookups.iter().any(|it| self.operation.starts_with(it));
-        self.is_emulated() && is_essential(self) && returns_data(self) && !is_lookup
+        let others = ["GetQueue", "GetBucket", "Receive"];
+        let is_other = others.iter().any(|it| self.operation.starts_with(it));
+        self.is_emulated() && is_essential(self) && returns_data(self) && !is_other
     }
 
     /// Whether it asks STS for credentials.

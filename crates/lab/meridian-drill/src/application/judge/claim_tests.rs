@@ -947,6 +947,12 @@ fn a_keyring_must_ask_for_a_message_from_the_outage() {
     let (mut run, _) = message();
     run.returned.as_mut().unwrap().from_ms = returned_ms + 1;
     assert_eq!(state(&run.judge(true, &[]), Claim::Return), NotChecked);
+    // Without a request, a restart does not show that it stays away.
+    run.returned.as_mut().unwrap().restart = Some(RestartAttempt {
+        from_ms: returned_ms + 1,
+        ..run.restarts[0].clone()
+    });
+    assert_eq!(state(&run.judge(true, &[]), Claim::Return), NotChecked);
 
     let (mut run, _) = message();
     run.accepted = vec!["alias/a".into()];

@@ -148,7 +148,7 @@ impl Judgement {
             }
         }
         match comeback.doubt() {
-            Some(doubt) if comeback.uses_keys_at_home() => {
+            Some(doubt) if comeback.uses_keys_at_home() || !comeback.uses_keys() => {
                 self.object(Claim::Return, Inconclusive, &doubt);
             }
             Some(doubt) if !was_restarted => {
@@ -169,6 +169,11 @@ impl Comeback<'_> {
         SOURCES
             .into_iter()
             .flat_map(|it| self.evidence.requests.of(it))
+    }
+
+    fn uses_keys(&self) -> bool {
+        self.requests()
+            .any(|it| it.at_ms >= self.since_ms && uses_key(&it.target.operation))
     }
 
     fn uses_keys_at_home(&self) -> bool {
@@ -223,9 +228,7 @@ impl Comeback<'_> {
                 finding: CauseFound::of_key(&cause),
                 seen: OutageWritesUnreadable(self.lost.clone(), cause.obstacle),
                 is_home_again: self.uses_keys_at_home(),
-                is_active: self
-                    .requests()
-                    .any(|it| it.at_ms >= self.since_ms && uses_key(&it.target.operation)),
+                is_active: self.uses_keys(),
                 is_read: !read.is_disjoint(&writes.items),
                 is_usual: same.any(|it| it.seen_ms.is_some_and(|ms| ms < self.first_loss_ms)),
             })
