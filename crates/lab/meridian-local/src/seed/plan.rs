@@ -331,8 +331,11 @@ fn key_changes<'a>(entry: &'a SeedEntry<'a>, found: Option<&ObservedKey>) -> Vec
     // The removal of `Enabled: true` does not ask for a key that a client has disabled.
     let is_dropped = key.is_enabled.is_none()
         && old.and_then(|old| old.digests.get(ENABLED)) == Some(&digest(&false.into()));
+    // The release of a legacy record ignored `Enabled`, so a client has disabled the key.
+    let is_clients = !key.is_disabled() && old.is_some_and(SeedRecord::is_legacy);
     if has_switch
         && !is_dropped
+        && !is_clients
         && is_edited(old, new, ENABLED)
         && key.is_disabled() != (state == "Disabled")
     {

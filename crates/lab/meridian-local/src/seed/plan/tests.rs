@@ -15,6 +15,8 @@ struct Model {
     aliases: BTreeMap<String, (String, bool)>,
     records: BTreeMap<String, SeedRecord>,
     state: Option<&'static str>,
+    /// Given to each entry, because only the format of local-kms has it.
+    is_enabled: Option<bool>,
     warnings: Vec<String>,
     /// The key whose requests succeed, but whose start ends before its record is saved.
     interrupted: Option<&'static str>,
@@ -32,7 +34,10 @@ impl Model {
         let tables = file
             .lines()
             .map(|line| format!("[[key]]\n{}\n", line.replace(';', "\n")));
-        let seed: Seed = kms_config::parse_toml(&String::from_iter(tables)).unwrap();
+        let mut seed: Seed = kms_config::parse_toml(&String::from_iter(tables)).unwrap();
+        for key in &mut seed.keys {
+            key.is_enabled = self.is_enabled.or(key.is_enabled);
+        }
         let region: Region = "us-east-1".parse().unwrap();
         let records = Vec::from_iter(self.records.values().cloned());
         let mut entries = entries::list(&seed.keys, "test", &region)?;
@@ -165,6 +170,18 @@ fn a_legacy_record_excuses_no_missing_alias_and_no_record_no_locked_key() {
         assert_eq!(model.start(file).unwrap(), NOTHING);
         model.records.clear();
         assert_eq!(model.start(file).is_err(), state == "Locked");
+    }
+}
+
+#[test]
+fn a_key_with_a_legacy_record_can_be_disabled_but_is_not_enabled() {
+    for (is_enabled, state, changes) in [(true, "Disabled", 0), (false, "Enabled", 1)] {
+        let mut model = Model::seeded("id='k'");
+        model.records.get_mut("k").unwrap().account.clear();
+        model.state = Some(state);
+        model.is_enabled = Some(is_enabled);
+        assert_eq!(model.start("id='k'").unwrap().len(), changes);
+        assert_eq!(model.start("id='k'").unwrap(), NOTHING);
     }
 }
 
