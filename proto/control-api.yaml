@@ -466,6 +466,10 @@ components:
         endpoint: { type: string }
         data_dir: { type: string }
         supervisor_pid: { type: integer }
+        unmarked_requests:
+          description: For each Region, the KMS requests of clients other than the pytest plugin's process.
+          type: object
+          additionalProperties: { type: integer }
         deployment: { type: string }
         console: { type: [string, "null"] }
         links: { type: array, items: { $ref: "#/components/schemas/InjectedFault" } }

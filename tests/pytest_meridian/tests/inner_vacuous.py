@@ -3,6 +3,7 @@ is eu-west-1, while the cluster's first is us-east-1."""
 
 import functools
 import json
+import multiprocessing
 import os
 import subprocess
 import sys
@@ -67,11 +68,26 @@ def test_a_request_after_the_fault_excuses_nothing(kms_chaos: Chaos) -> None:
     boto3.client("kms", "eu-west-1").list_keys()
 
 
-def test_the_loss_of_each_region_in_turn(kms_chaos: Chaos) -> None:
-    for lost, other in (("us-east-1", "eu-west-1"), ("eu-west-1", "us-east-1")):
-        kms_chaos.kill(lost)
-        call_in(other)
-        kms_chaos.start(lost)
+def test_an_outage_of_the_called_region_at_another_time_excuses_nothing(kms_chaos: Chaos) -> None:
+    """allow_unused"""
+    kms_chaos.kill("us-east-1")
+    kms_chaos.start("us-east-1")
+    kms_chaos.kill("eu-west-1")
+    APPLICATIONS["variable"]()
+
+
+@pytest.mark.parametrize("is_forked", [False, True])
+def test_an_emptied_call_log_hides_no_child(kms_chaos: Chaos, kms_client: Any, is_forked: bool) -> None:
+    """a child process"""
+    kms_client().list_keys()
+    kms_chaos.fail_calls(region="eu-west-1", silence=True, may_miss=True)
+    if is_forked:
+        child = multiprocessing.get_context("fork").Process(target=call_in, args=["us-east-1"])
+        child.start()
+        child.join()
+    else:
+        call_in_child("us-east-1")
+    kms_chaos.cluster.control("DELETE", "/v1/calls")
 
 
 def test_a_region_that_may_be_unused(kms_chaos: Chaos) -> None:

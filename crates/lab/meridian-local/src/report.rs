@@ -5,7 +5,7 @@ use kms_admin::node_file::Role;
 use kms_types::{DeploymentId, NodeId, Region};
 use meridian_services::ServicesReport;
 use serde::{Deserialize, Serialize};
-use std::{net::SocketAddr, path::PathBuf};
+use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf};
 
 use crate::{
     call_fault::CallFault,
@@ -33,6 +33,9 @@ pub struct Report {
     pub calls: Vec<CallFault>,
     /// The KMS requests of the users' clients.
     pub clients: Vec<ClientTally>,
+    /// For each Region, how many of them were not sent by the process of the pytest plugin.
+    #[serde(default)]
+    pub unmarked_requests: BTreeMap<Region, u64>,
     /// The node processes that exist, including killed ones that have not ended yet.
     pub processes: usize,
     /// The emulator of `--services`, and what was not checked.

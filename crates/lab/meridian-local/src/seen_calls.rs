@@ -7,7 +7,10 @@ use kms_os::system::now;
 use kms_types::Region;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::{collections::VecDeque, time::Instant};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Instant,
+};
 
 /// How many of the newest requests are kept.
 pub const MAX_CALLS: usize = 10_000;
@@ -16,6 +19,8 @@ const PAGE_SIZE: usize = 200;
 /// Further clients are counted with the last one.
 const MAX_CLIENTS: usize = 100;
 const MAX_TEXT_CHARS: usize = 160;
+/// The pytest plugin sends it from its own process, and so finds the requests of its children.
+pub(crate) const TEST_PROCESS_HEADER: &str = "x-meridian-test-process";
 
 /// One request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +69,7 @@ struct State {
     last_id: u64,
     calls: VecDeque<SeenCall>,
     clients: Vec<ClientTally>,
+    unmarked: BTreeMap<Region, u64>,
 }
 
 /// A request under way. Dropping it records the outcome, also when the client hangs up.
@@ -114,8 +120,12 @@ impl SeenCall {
 }
 
 impl SeenCalls {
-    pub(crate) fn begin(&self, mut call: SeenCall) -> PendingCall<'_> {
+    pub(crate) fn begin(&self, mut call: SeenCall, is_marked: bool) -> PendingCall<'_> {
         let mut state = self.0.lock();
+        // A caller with a dot is a service.
+        if !is_marked && !call.caller.contains('.') {
+            *state.unmarked.entry(call.region.clone()).or_default() += 1;
+        }
         state.last_id += 1;
         call.id = state.last_id;
         if state.calls.len() == MAX_CALLS {
@@ -142,6 +152,10 @@ impl SeenCalls {
 
     pub(crate) fn clients(&self) -> Vec<ClientTally> {
         self.0.lock().clients.clone()
+    }
+
+    pub(crate) fn unmarked(&self) -> BTreeMap<Region, u64> {
+        self.0.lock().unmarked.clone()
     }
 }
 
@@ -192,12 +206,12 @@ mod tests {
     #[test]
     fn a_request_is_listed_on_arrival_and_fails_if_it_ends_without_a_response() {
         let list = SeenCalls::default();
-        let pending = list.begin(call());
+        let pending = list.begin(call(), false);
         assert_eq!(list.page(0)[0].key.as_deref(), Some("alias/a"));
         assert_eq!(list.page(0)[0].duration_ms, None);
         drop(pending);
         assert!(list.page(0)[0].duration_ms.is_some());
-        list.begin(call()).call.status = Some(200);
+        list.begin(call(), false).call.status = Some(200);
         let tally = ClientTally {
             client: "Boto3/1".into(),
             succeeded: 1,
@@ -209,8 +223,11 @@ mod tests {
     #[test]
     fn only_the_newest_requests_are_kept() {
         let list = SeenCalls::default();
-        (0..=MAX_CALLS).for_each(|_| drop(list.begin(call())));
+        (0..=MAX_CALLS).for_each(|_| drop(list.begin(call(), false)));
         assert_eq!(list.page(0)[0].id, 2);
         assert_eq!(list.page(MAX_CALLS as u64).len(), 1);
+        list.begin(call(), true);
+        list.clear();
+        assert!(list.unmarked().into_values().eq([MAX_CALLS as u64 + 1]));
     }
 }

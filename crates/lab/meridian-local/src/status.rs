@@ -7,9 +7,10 @@ use kms_admin::{
     node_file::Role,
     operator::{NodeView, Operator, PeerView},
 };
-use kms_types::Availability;
+use kms_types::{Availability, Region};
 use meridian_services::ServicesReport;
 use serde::Serialize;
+use std::collections::BTreeMap;
 
 use crate::{
     console_address,
@@ -27,6 +28,8 @@ pub struct ClusterStatus {
     pub data_dir: std::path::PathBuf,
     /// The supervisor's process id.
     pub supervisor_pid: u32,
+    /// For each Region, the KMS requests of clients other than the pytest plugin's process.
+    pub unmarked_requests: BTreeMap<Region, u64>,
     /// The deployment.
     pub deployment: String,
     /// The endpoint that serves all Regions.
@@ -110,6 +113,7 @@ pub async fn collect(dir: &DataDir, report: &Report) -> Result<ClusterStatus, Er
     Ok(ClusterStatus {
         data_dir: report.data_dir.clone(),
         supervisor_pid: report.pid,
+        unmarked_requests: report.unmarked_requests.clone(),
         deployment: report.deployment.to_string(),
         endpoint: report.endpoint.clone(),
         console: console_address::address(dir),

@@ -554,6 +554,7 @@ impl Supervisor {
                 .map(|front| Box::new(front.report())),
             calls: self.gateway.call_faults.report(),
             clients: self.gateway.seen_calls.clients(),
+            unmarked_requests: self.gateway.seen_calls.unmarked(),
             processes: self
                 .nodes
                 .values()

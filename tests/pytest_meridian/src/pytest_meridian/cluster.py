@@ -82,8 +82,8 @@ class Cluster:
         self.unchecked_faults: list[int] = []
         #: The Regions that each of the test's faults names.
         self.fault_targets: set[FaultTarget] = set()
-        #: The id of the last call before the first of those faults.
-        self.last_call_before_faults: int | None = None
+        #: For each Region, the KMS requests of other processes before the first of those faults.
+        self.children_before_faults: dict[str, int] | None = None
         #: The Regions whose faults the test's program need not meet.
         self.allowed_unused_regions: set[str] = set()
         self._targets_by_fault: dict[int, FaultTarget] = {}
@@ -198,13 +198,19 @@ class Cluster:
             self.begin_faults()
 
     def begin_faults(self) -> None:
-        """Counts in call ids, because the test may have frozen this process's clock."""
-        if self.last_call_before_faults is None:
-            self.last_call_before_faults = max((call["id"] for call in self.calls()), default=0)
+        if self.children_before_faults is None:
+            self.children_before_faults = self._child_requests()
+
+    def called_by_children(self) -> set[str]:
+        """The Regions that other processes have called since the test's first fault."""
+        return {region for region, _ in self._child_requests().items() - (self.children_before_faults or {}).items()}
+
+    def _child_requests(self) -> dict[str, int]:
+        return self.control("GET", "/v1/status")["unmarked_requests"]
 
     def forget_faults(self) -> None:
         self.fault_targets.clear()
-        self.last_call_before_faults = None
+        self.children_before_faults = None
         self.allowed_unused_regions.clear()
 
     def status(self) -> dict:
@@ -295,7 +301,6 @@ class Cluster:
         """Returns to the snapshot. Later keys, faults and time are discarded."""
         self.control("POST", "/v1/reset")
         self._may_lack_regions = True
-        self.forget_faults()
         self._targets_by_fault.clear()
 
     def control(self, method: str, path: str) -> dict:

@@ -4,7 +4,6 @@ The plugin replaces the user's default Region with the cluster's, but code that 
 A program may compute its Region from either in any way, and no request shows which one it took.
 """
 
-import collections
 import os
 from collections.abc import Callable, Set
 from typing import NamedTuple
@@ -50,9 +49,7 @@ class DefaultRegion:
         # These would choose the default Region without the plugin.
         self._displaced_regions: set[str] = set()
         self._displaced_profiles: set[str] = set()
-        #: The number of KMS requests that this process has sent to each Region, and of those since the first fault.
-        self.sent: collections.Counter[str] = collections.Counter()
-        self._sent_later: collections.Counter[str] = collections.Counter()
+        self._pid = os.getpid()
         self._called: set[str] = set()
         # The variables' values during the requests, because the test may restore them before it ends.
         self._variable_regions: set[str] = set()
@@ -63,17 +60,15 @@ class DefaultRegion:
         if "AWS_DEFAULT_REGION" not in os.environ:
             self._displaced_profiles.add(os.getenv("AWS_DEFAULT_PROFILE") or os.getenv("AWS_PROFILE") or "default")
 
-    def note_request(self, region: str) -> None:
-        self.sent[region] += 1
-        if all(cluster.last_call_before_faults is None for cluster in self._clusters()):
-            return
-        self._sent_later[region] += 1
-        if not isinstance(region, PluginRegion):
+    def note_request(self, region: str) -> bool:
+        """Returns `False` in a forked child or a worker, whose notes the test would never see."""
+        has_faults = any(cluster.children_before_faults is not None for cluster in self._clusters())
+        if has_faults and not isinstance(region, PluginRegion):
             self._called.add(region)
             self._variable_regions |= _variable_regions()
+        return bool(self._clusters()) and os.getpid() == self._pid
 
     def forget(self) -> None:
-        self._sent_later.clear()
         self._called.clear()
         self._variable_regions.clear()
 
@@ -83,7 +78,7 @@ class DefaultRegion:
         default = cluster.variables["AWS_REGION"]
         user = (self._displaced_regions | self._profiles.regions(self._displaced_profiles)) - {default}
         chosen = (self._variable_regions | _variable_regions()) - {default}
-        by_children = self._called_by_children(cluster)
+        by_children = cluster.called_by_children()
         child = "a child process" if default in by_children else None
         overrider = child or region_reads.variable_readers.get(default)
         readers = region_reads.readers | {region: region_reads.reader_of(region) for region in user}
@@ -96,10 +91,8 @@ class DefaultRegion:
             overriding={default} if overrider else set(),
             called=self._called | by_children,
         )
-        # A program whose default has an outage of its own has met a fault either way.
-        lost = {region for fault in cluster.fault_targets if fault.is_outage for region in fault.regions}
         # One by one, or a mild fault in one default Region would hide that the program has missed another.
-        missed = {it for fault in cluster.fault_targets for it in evidence.missed(fault) if it[1] not in lost}
+        missed = {it for fault in cluster.fault_targets for it in evidence.missed(fault)}
         return [
             f"the test has a fault in {target}, but its program has called {region}, which it may have taken for the"
             f" default Region (read by {readers[region]}), so the fault may have tested nothing. Put the program's"
@@ -109,14 +102,6 @@ class DefaultRegion:
             for target, region in sorted(missed)
             if target not in cluster.allowed_unused_regions
         ]
-
-    def _called_by_children(self, cluster: Cluster) -> set[str]:
-        # A caller with a dot is a service.
-        calls = [call for call in cluster.calls() if "." not in call["caller"]]
-        later = (call["region"] for call in calls if call["id"] > (cluster.last_call_before_faults or 0))
-        # A request that a thread has signed before the fault may arrive after it, so the totals must differ too.
-        in_total = collections.Counter(call["region"] for call in calls) - self.sent
-        return set((collections.Counter(later) - self._sent_later) & in_total)
 
 
 def _variable_regions() -> set[str]:

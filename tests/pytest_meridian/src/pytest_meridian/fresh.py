@@ -37,6 +37,7 @@ class ResettableCluster:
             self.close()
         if self._cluster:
             self._cluster.reset()
+            self._cluster.forget_faults()
             return self._cluster
         with contextlib.ExitStack() as on_failure:
             shape = {} if self._has_own_shape else {"regions": [FIRST_REGION]}

@@ -57,7 +57,7 @@ class Observer(Protocol):
 
     def refuse(self, what: str, why: str | None = None) -> NoReturn: ...
 
-    def note_request(self, region: str) -> None: ...
+    def note_request(self, region: str) -> bool: ...
 
 
 class Redirection:
@@ -123,15 +123,20 @@ class Redirection:
         endpoint._event_emitter.register("before-sign", _before_sign, unique_id="meridian")
         return url if host == destination.endpoint else destination.endpoint + _path(service, url, context)
 
-    def _prepare_signature(self, destination: Destination, host: str, what: str, signer: Any) -> dict[str, str] | None:
+    def _prepare_signature(
+        self, destination: Destination, host: str, what: str, signer: Any, request: Any
+    ) -> dict[str, str] | None:
         """Returns the credentials that replace the signer's, if any do."""
         region, present = signer.region_name, signer._credentials
         named = isinstance(host, ExplicitUrl) and AWS_REGIONAL_HOST.fullmatch(urlsplit(host).hostname or "")
         if named and named[1] != region:
             why = f"it is for {host} but signed for {region}, which AWS refuses. Pass region_name={named[1]!r}"
             self._observer.refuse(what, why)
-        if what.startswith("kms:"):
-            self._observer.note_request(region)
+        # Any process may use a presigned URL, and none would send the header.
+        is_presigned = request.context.get("is_presign_request")
+        if what.startswith("kms:") and not is_presigned and self._observer.note_request(region):
+            # The gateway counts the requests without it as those of children.
+            request.headers["X-Meridian-Test-Process"] = "true"
         is_direct = getattr(present, "method", None) == "explicit" and host == destination.endpoint
         key = present and _key(present)
         if key and MERIDIAN_KEY.fullmatch(key):
@@ -156,7 +161,7 @@ def _key(credentials: Any) -> str | None:
 
 def _before_sign(request: Any, request_signer: Any, **_: Any) -> None:
     prepare = request.context.get("meridian")
-    if keys := prepare and prepare(request_signer):
+    if keys := prepare and prepare(request_signer, request):
         kind = Credentials
         if inspect.iscoroutinefunction(request_signer.sign):
             kind = importlib.import_module("aiobotocore.credentials").AioCredentials

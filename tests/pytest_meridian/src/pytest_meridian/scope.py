@@ -96,7 +96,6 @@ class Scope:
     def add(self, cluster: Cluster) -> None:
         self.clusters.append(cluster)
         cluster.unchecked_faults.clear()
-        self._default_region.sent.clear()
         self.lead_to(cluster if len(self.clusters) == 1 else None)
 
     def remove(self, cluster: Cluster) -> None:

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     call_fault::{Asked, Disconnected, befall},
     recording::PendingRequest,
-    seen_calls::SeenCall,
+    seen_calls::{SeenCall, TEST_PROCESS_HEADER},
 };
 
 impl Gateway {
@@ -56,7 +56,8 @@ impl Gateway {
             let caller = caller.unwrap_or_default();
             let mut call = SeenCall::new(region, operation, &caller, user_agent, request.body());
             call.fault = fault.as_ref().map(|fault| fault.outcome.to_string());
-            self.seen_calls.begin(call)
+            let is_marked = request.headers().contains_key(TEST_PROCESS_HEADER);
+            self.seen_calls.begin(call, is_marked)
         });
         let sent = self.deliver(request, region, pool);
         let response = match &fault {
