@@ -11,7 +11,7 @@ import subprocess
 import time
 
 import pytest
-from samples.outage_service import CORRECT, HOME, KINDS, LIBRARIES, NAME, REGIONS, WEAK, draw
+from samples.outage_service import CORRECT, HOME, KINDS, LIBRARIES, NAME, REGIONS, TABLE, WEAK, draw
 
 from harness import drills, emulator, network, programs, services, settings
 from harness.cluster import Cluster
@@ -30,6 +30,7 @@ DEFECTS = {
     "region-at-start": ("serving", "no-failover"),
     "hidden-by-health-check": ("serving", "partial-failover"),
     "setting-region-at-start": ("serving", "service-dependency"),
+    "stored-setting-region-at-start": ("serving", "service-dependency"),
     "renewal-at-home": ("permissions", "sts-dependency"),
     "stale-alias": ("return", "alias"),
     "legacy": ("earlier-data", "single-region-key"),
@@ -151,12 +152,13 @@ def test_a_cache_that_outlasts_the_hold_needs_a_longer_one(binary, tmp_path_fact
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("kind", ["table", "setting-region-at-start"])
+@pytest.mark.parametrize("kind", ["table", "setting-region-at-start", "stored-setting-region-at-start"])
 def test_a_setting_that_is_not_read_again_during_the_hold_shows_no_serving(binary, tmp_path_factory, kind):
     def case():
         report, claims = run_drill(tmp_path_factory.mktemp(kind), kind, "--hold", "10s", CACHE_S="0")
         drills.require_outcome(report, "inconclusive")
-        assert claims["serving"]["evidence"].endswith(f"--read-once {NAME}")
+        name = {"bucket": HOME, "table": TABLE}[draw(SEEDS[kind]).store] if kind.startswith("stored") else NAME
+        assert claims["serving"]["evidence"].endswith(f"--read-once {name}")
 
     until_judged(case)
 

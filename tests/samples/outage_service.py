@@ -46,6 +46,7 @@ AT_START: dict[str, list[Any]] = {
     "session": ["none"],
 }
 NO_CACHE: dict[str, list[Any]] = {"cache_s": [0]}
+STORED_SETTING: dict[str, list[Any]] = {"store": ["bucket", "table"], "setting": ["stored"], **NO_CACHE}
 LIBRARIES: dict[str, dict[str, list[Any]]] = {
     "hierarchical": {"store": ["files"], "cache_s": [14]},
     "keyring": {"store": ["files"], **NO_CACHE},
@@ -60,6 +61,7 @@ CORRECT: dict[str, dict[str, list[Any]]] = {
     "secret-versions": {"store": ["files"], "setting": ["rewritten-secret"]},
     "table": {"store": ["table"], "setting": ["parameter"]},
     "cache": {"cache_s": [14]},
+    "stored-setting": STORED_SETTING | {"setting_cache_s": [14], "refresh": ["failover"]},
     "session": {"session": ["renewed"]},
     "health-check": {"cache_s": [14], "health_check": ["until-success"]},
     **LIBRARIES,
@@ -75,6 +77,7 @@ WEAK: dict[str, dict[str, list[Any]]] = {
     "region-at-start": AT_START,
     "hidden-by-health-check": AT_START | {"cache_s": [40], "health_check": ["each-region", "until-success"]},
     "setting-region-at-start": {"setting": ["parameter", "secret"], "setting_cache_s": [40], **NO_CACHE},
+    "stored-setting-region-at-start": STORED_SETTING | {"setting_cache_s": [40]},
     "renewal-at-home": {"session": ["renewed-at-home"]},
     "stale-alias": {"keys": ["stale-alias"]},
     "legacy": {"keys": ["legacy"]},
@@ -98,8 +101,9 @@ class Design:
     library: str
     keys: str = "replicated"
     health_check: str = "none"
-    # If set, it reads its setting again after this time, in the Region that had it at the start.
+    # If set, it reads its setting again after this time.
     setting_cache_s: float = 0
+    refresh: str = "region-at-start"
     # The resource that exists only in the first Region.
     at_home: str = "nothing"
 
@@ -134,6 +138,8 @@ def setup(design: Design) -> None:
     service.session = session
     service.records.prepare()
     service.records.write(HOME, "old")
+    if design.setting == "stored":
+        service.put(HOME, NAME, b"orders")
     if design.keys == "legacy":
         kms = session.client("kms", HOME)
         key = kms.create_key()["KeyMetadata"]["KeyId"]
@@ -318,6 +324,8 @@ class Service:
         region = self.design.place("setting", region)
         if self.design.setting == "parameter":
             self.client("ssm", region).get_parameter(Name=NAME)
+        elif self.design.setting == "stored":
+            self.get(region, NAME)
         else:
             self.client("secretsmanager", region).get_secret_value(SecretId=NAME)
         self.setting_read = region, time.monotonic()
@@ -363,7 +371,7 @@ class Service:
         def job(region: str) -> None:
             self.renew_session(region)
             if 0 < self.design.setting_cache_s < time.monotonic() - self.setting_read[1]:
-                self.read_setting(self.setting_read[0])
+                self.read_setting(region if self.design.refresh == "failover" else self.setting_read[0])
             for name in names:
                 if path == "/work":
                     self.records.write(region, name)

@@ -39,6 +39,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub use collector::EvidenceCollector;
 pub use evidence::{APP_ID_VARIABLE, GatewayEvidence, SharedEvidence};
+pub use hold::HoldStep;
 pub use judge::{Judgement, RecordedRun, judge};
 pub use kms_failover::outage::{RequestBucket, UnmetRequest};
 pub use log::{APP_ERRORS, APP_RTO, ApplicationLog, Outage};
@@ -263,10 +264,10 @@ impl Application {
                 || self.evidence.as_ref().is_some_and(has_open_request))
     }
 
-    /// Returns `true` if the present outage must last longer to outlast its caches and its session.
-    pub fn needs_longer_outage(&self, faults: &[FaultWindow], rto: Option<Time>) -> bool {
+    /// Returns what the present outage needs to outlast its caches and its session.
+    pub fn hold_step(&self, faults: &[FaultWindow], rto: Option<Time>) -> HoldStep {
         let Some(evidence) = self.evidence.as_ref().map(SharedEvidence::lock) else {
-            return false;
+            return HoldStep::End;
         };
         let now_ms = self.observer.now_ms();
         let rto_ms = rto.map(Time::as_ms);
@@ -286,13 +287,18 @@ impl Application {
             all.iter()
                 .any(|it| it.took_ms > rto_ms.unwrap_or(HOLD_RTO_MS))
         };
-        held.lasts_until(now_ms)
+        let is_needed = held.lasts_until(now_ms)
             && (is_wanted(Claim::Serving) && held.may_outlast_cache(limit_ms)
                 || is_wanted(Claim::Permissions)
                     && held.longest_ms() < limit_ms
                     && matches!(held.renewal(rto_ms), Renewal::Open))
             && !has_failed()
-            && self.checks.iter().all(|it| it.error.is_none())
+            && self.checks.iter().all(|it| it.error.is_none());
+        match is_needed {
+            false => HoldStep::End,
+            true if held.is_check_due(now_ms) => HoldStep::Check,
+            true => HoldStep::Wait,
+        }
     }
 
     /// Waits, for a limited time, until another probe succeeds. `had_runbook` is set if a command

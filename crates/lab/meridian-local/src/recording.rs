@@ -5,6 +5,7 @@
 
 use kms_os::span::whole_ms;
 use kms_types::{AccountId, KeyArn, Region};
+use meridian_services::ItemDigests;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -90,6 +91,9 @@ pub struct RecordedRequest {
     /// For a write to a bucket or a table, the other Regions that get a copy.
     #[serde(default)]
     pub copied_to: Option<BTreeSet<Region>>,
+    /// Digests of the objects or items that it has read or written in an emulated service.
+    #[serde(default)]
+    pub items: ItemDigests,
 }
 
 /// The gateway's recording, if there is one.
@@ -240,6 +244,7 @@ impl Recorder {
             is_short_session: false,
             service_caller: None,
             copied_to: None,
+            items: ItemDigests::default(),
         };
         arrived.is_short_session = recording.shortens_sessions
             && arrived.target.begins_session()
@@ -287,8 +292,9 @@ impl Recording {
 }
 
 impl PendingRequest<'_> {
-    pub(crate) fn note_copies(&mut self, regions: Option<BTreeSet<Region>>) {
-        self.request.copied_to = regions;
+    pub(crate) fn note_data(&mut self, items: ItemDigests, copied_to: Option<BTreeSet<Region>>) {
+        self.request.items = items;
+        self.request.copied_to = copied_to;
     }
 
     /// Returns STS's response with an early expiration, if this session is to have one.

@@ -521,7 +521,7 @@ fn describes_body(header: &str) -> bool {
 }
 
 /// A program may write a secret, table or parameter by its name, and read it by its ARN.
-fn resource_name<'a>(service: &str, id: &'a str) -> &'a str {
+pub(crate) fn resource_name<'a>(service: &str, id: &'a str) -> &'a str {
     let resource = id
         .strip_prefix("arn:")
         .and_then(|arn| arn.splitn(5, ':').nth(4));

@@ -21,6 +21,7 @@ pub mod fixing_tags;
 mod form;
 mod front;
 mod headers;
+mod items;
 mod json;
 mod key_access;
 mod kms;
@@ -40,6 +41,7 @@ pub use drop_in::{ADMINISTRATOR, ADMINISTRATOR_ID, Peer, default_account, is_res
 pub use emulator_url::EmulatorUrl;
 pub use error::Error;
 pub use front::{Cluster, Front, FrontSettings, ServicesReport, is_signature_check};
+pub use items::ItemDigests;
 pub use payload::{Body, full};
 pub use placeholders::{
     Leniency, Placeholders, SECOND_ACCESS_KEY, check_drop_in, is_from_web_page, is_issued_key,

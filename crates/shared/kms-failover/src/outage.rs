@@ -14,7 +14,7 @@ pub use diagnosis::{Diagnosis, MIN_HANG_MS, ObstacleFinder, Sequel, diagnose};
 pub use obstacle::{Obstacle, ObstacleKind};
 pub use requests::{RegionLoss, RequestBucket, RequestLog, RequestSource, UserRequest, loss_at};
 pub use target::{
-    RequestResult, RequestTarget, encrypts, is_essential, key_name, may_write, purpose,
+    RequestResult, RequestTarget, encrypts, is_essential, is_named, key_name, may_write, purpose,
     returns_data, uses_key,
 };
 pub use unmet::{FAILOVER_MS, OutageHistory, UnmetRequest, Wait};

@@ -108,6 +108,15 @@ impl DataHistory {
         }
     }
 
+    /// Whether one of these Regions is known to have made the data.
+    pub(super) fn is_from(&self, fingerprint: u64, regions: &BTreeSet<Region>) -> bool {
+        let key = self
+            .origins
+            .get(&fingerprint)
+            .and_then(|it| it.key.as_ref());
+        key.is_some_and(|it| regions.contains(&it.region))
+    }
+
     /// Whether the use only verifies a signature that has just been made, as a self-test does.
     pub(super) fn is_self_test(&self, used: &KeyUse, at_ms: u64) -> bool {
         let origin = used.fingerprint.and_then(|it| self.origins.get(&it));

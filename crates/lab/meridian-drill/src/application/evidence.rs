@@ -27,6 +27,8 @@ use super::{
 pub const APP_ID_VARIABLE: &str = "AWS_SDK_UA_APP_ID";
 pub(super) const CHECK_ID: &str = "meridian-check";
 pub(super) const APPLICATION_ID: &str = "meridian-app";
+/// Later writes count as another program's, which can only withhold a proof.
+const MAX_WRITTEN: usize = 2_000_000;
 
 /// What the gateway has shown of the user's programs.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -72,6 +74,12 @@ pub struct GatewayEvidence {
     pub(super) first_uses_ms: Vec<u64>,
     #[serde(skip)]
     used_access_keys: BTreeSet<String>,
+    /// When it last wrote each object, value of an item, or ciphertext, by digest.
+    #[serde(default)]
+    pub(super) written: BTreeMap<u64, u64>,
+    /// The digests of what it read until its first probe and check had succeeded.
+    #[serde(skip)]
+    first_reads: BTreeSet<u64>,
     /// The run of its check before any fault.
     #[serde(default)]
     pub(super) first_check: Option<CommandRun>,
@@ -179,6 +187,37 @@ impl GatewayEvidence {
         keys
     }
 
+    /// Whether the application has written the item since it began to serve.
+    pub(super) fn is_own_data(&self, item: u64) -> bool {
+        let from_ms = self.first_probe.as_ref().map_or(0, |it| it.start);
+        self.written.get(&item).is_some_and(|ms| ms + 1 >= from_ms)
+    }
+
+    /// Notes what a request of the application has written, and returns what else it has read.
+    fn note_items(&mut self, request: &RecordedRequest) -> Vec<u64> {
+        let (mut read, mut written) = (request.items.read.clone(), request.items.written.clone());
+        // Anyone can encrypt under a public key, unseen.
+        let is_symmetric = |name: &str| name == "SYMMETRIC_DEFAULT";
+        for used in &request.uses {
+            if !used.is_presented {
+                written.extend(used.fingerprint.filter(|_| used.ciphertext.is_some()));
+            } else if !used.caller.is_service()
+                && used.algorithm.as_deref().is_none_or(is_symmetric)
+            {
+                read.extend(used.fingerprint);
+            }
+        }
+        let room = MAX_WRITTEN.saturating_sub(self.written.len());
+        self.written
+            .extend(written.into_iter().take(room).map(|it| (it, request.at_ms)));
+        if self.first_probe.is_none() {
+            self.first_reads.extend(&read);
+        }
+        // Requests without items share their entries in the log.
+        read.retain(|it| self.first_reads.contains(it) || !self.is_own_data(*it));
+        read
+    }
+
     pub(super) fn add(&mut self, request: RecordedRequest) {
         let source = self.attribute(&request);
         let is_own = matches!(source, RequestSource::Application | RequestSource::Check);
@@ -188,6 +227,10 @@ impl GatewayEvidence {
         }
         let new = UserRequest {
             source,
+            items: match is_own && request.result == RequestResult::Succeeded {
+                true => self.note_items(&request),
+                false => Vec::new(),
+            },
             at_ms: request.at_ms,
             took_ms: request.took_ms,
             target: request.target.clone(),

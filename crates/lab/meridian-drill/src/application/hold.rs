@@ -2,7 +2,7 @@
 
 use kms_failover::outage::{
     CacheState, KeyJob, KeyTraffic, RegionLoss, RequestSource, TrafficKind, UserRequest,
-    is_essential, loss_at,
+    is_essential, is_named, loss_at,
 };
 use meridian_local::{key_use::uses_key, recording::SHORT_SESSION_MS};
 
@@ -12,6 +12,19 @@ use super::{
     recovery::Sample,
 };
 use crate::timeline::FaultWindow;
+
+const CHECK_INTERVAL_MS: u64 = 5_000;
+
+/// What an outage needs next to outlast the application's caches and its session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HoldStep {
+    /// Nothing.
+    End,
+    /// More time.
+    Wait,
+    /// Another run of the check.
+    Check,
+}
 
 /// The steady outages that the application met before the drill restarted it in one. A restart
 /// empties its caches and lets it choose its Region anew, which a real outage would not do.
@@ -82,6 +95,19 @@ impl<'a> HeldOutage<'a> {
         self.best_states().min().unwrap_or(CacheState::Unreached)
     }
 
+    /// Whether the caches count as outlasted only because of `--read-once`.
+    pub(super) fn needs_read_once(mut self) -> bool {
+        self.commands.read_once = &[];
+        self.caches() != CacheState::Outlasted
+    }
+
+    /// Whether the check should run again, because only it may repeat a read whose cache has expired.
+    pub(super) fn is_check_due(&self, now_ms: u64) -> bool {
+        let last = self.commands.checks.last();
+        last.is_some_and(|it| it.to_ms + CHECK_INTERVAL_MS <= now_ms)
+            && matches!(self.best_states().last(), Some(CacheState::ReadOnce(_)))
+    }
+
     /// Whether the present outage may show more about its caches by lasting up to `limit_ms`.
     pub(super) fn may_outlast_cache(&self, limit_ms: u64) -> bool {
         let all = Vec::from_iter(self.losses.iter().zip(self.best_states()));
@@ -135,6 +161,7 @@ impl<'a> HeldOutage<'a> {
     fn caches_in(&self, loss: &RegionLoss) -> CacheState {
         let evidence = self.evidence;
         let probes = self.commands.probes;
+        let calm_ms = evidence.losses.first().map_or(0, |it| it.from_ms);
         let is_in_check = |at_ms| {
             let mut checks = self.commands.checks.iter().chain(&evidence.first_check);
             checks.any(|it| evidence.is_during(it, at_ms))
@@ -144,40 +171,37 @@ impl<'a> HeldOutage<'a> {
             let probe = probes.get(
                 probes.partition_point(|it| it.to_ms.saturating_add(evidence.max_delay_ms) < at_ms),
             );
-            let is_resource = request.target.is_emulated() && is_essential(&request.target);
+            let job = job_of(request);
             let kind = match (request.is_by_service, is_in_check(at_ms)) {
                 _ if request.target.reads_setting() => TrafficKind::Setting,
-                _ if is_resource => TrafficKind::Resource,
+                _ if job.is_resource => TrafficKind::Resource,
                 _ if !uses_key(&request.target.operation) => return None,
                 (true, true) => return None,
                 (true, false) => TrafficKind::ByService,
                 (false, true) => TrafficKind::ForCheck,
                 (false, false) => TrafficKind::Own,
             };
+            let mut restarts = self.commands.restarts.iter();
+            let first_probe = evidence.first_probe.as_ref();
+            let is_at_start = first_probe.is_none_or(|it| at_ms + 1 < it.start)
+                || restarts.any(|it| (it.from_ms..=it.to_ms).contains(&at_ms));
+            // A probe may look for a record before it writes that.
+            let may_be_data = at_ms < calm_ms && first_probe.is_none_or(|it| at_ms + 1 >= it.start);
+            let mut items = request.items.clone();
+            items.retain(|it| !(may_be_data && evidence.is_own_data(*it)));
+            let is_from_lost_region = |it: &u64| evidence.history.is_from(*it, &loss.lost);
             Some(KeyTraffic {
                 kind,
-                job: KeyJob {
-                    operation: request.target.operation.clone(),
-                    key: request.key_name().to_owned(),
-                    context: request.context.clone(),
-                    is_resource,
-                },
+                may_be_copy: !job.is_resource && !items.iter().any(is_from_lost_region),
+                job,
+                items,
                 purpose: request.purpose(),
                 is_to_lost_region: loss.lost.contains(&request.target.region),
                 is_in_probe: probes.is_empty() || probe.is_some_and(|it| it.from_ms <= at_ms + 1),
-                is_at_start: evidence
-                    .first_probe
-                    .as_ref()
-                    .is_none_or(|it| at_ms + 1 < it.start)
-                    || self
-                        .commands
-                        .restarts
-                        .iter()
-                        .any(|it| (it.from_ms..=it.to_ms).contains(&at_ms)),
+                is_at_start,
                 count: request.count,
             })
         };
-        let calm_ms = evidence.losses.first().map_or(0, |it| it.from_ms);
         let own = evidence.requests.of(RequestSource::Application);
         let before = own
             .clone()
@@ -197,7 +221,10 @@ impl<'a> HeldOutage<'a> {
             &Vec::from_iter(before.filter_map(traffic)),
             &Vec::from_iter(during.filter_map(traffic)),
             probes.count() as u64,
-            |job| self.commands.read_once.iter().any(|it| job.is_named(it)),
+            |job| {
+                let mut words = self.commands.read_once.iter();
+                words.any(|word| is_named(job.name(), word))
+            },
         )
     }
 
@@ -241,5 +268,14 @@ impl<'a> HeldOutage<'a> {
                 .outages()
                 .served_in(RequestSource::Application, it)
         })
+    }
+}
+
+pub(super) fn job_of(request: &UserRequest) -> KeyJob {
+    KeyJob {
+        operation: request.target.operation.clone(),
+        key: request.key_name().to_owned(),
+        context: request.context.clone(),
+        is_resource: request.target.is_emulated() && is_essential(&request.target),
     }
 }

@@ -14,9 +14,8 @@ pub(super) mod statement;
 mod tests;
 
 use kms_failover::outage::{
-    FailureCause, MIN_HANG_MS, RequestBucket, RequestSource, UnmetRequest, loss_at,
+    FailureCause, MIN_HANG_MS, RequestBucket, RequestSource, UnmetRequest, is_named, loss_at,
 };
-use meridian_local::call_fault::key_name;
 use meridian_report::Verdict::{self, Failed, Inconclusive, Passed};
 use serde::Serialize;
 use std::{collections::BTreeSet, ops::Range};
@@ -24,7 +23,7 @@ use std::{collections::BTreeSet, ops::Range};
 use super::{
     data::DataReport,
     evidence::GatewayEvidence,
-    hold::{HeldOutage, UserCommands},
+    hold::{HeldOutage, UserCommands, job_of},
     log::{ApplicationLog, CommandRun},
     recovery::{FaultRecovery, RecoveryState, recoveries, without_stalls},
 };
@@ -144,6 +143,13 @@ pub fn judge(run: &RecordedRun<'_>) -> Judgement {
     }
     if let Ok(evidence) = run.evidence {
         judgement.judge_requests(run, evidence);
+        for word in &run.plan.read_once {
+            let mut own = evidence.requests.of(RequestSource::Application);
+            if !own.any(|it| is_named(job_of(it).name(), word)) {
+                let unknown = Statement::UnknownReadOnce(word.clone());
+                judgement.warnings.push(unknown);
+            }
+        }
     }
     match run.application {
         Some(application) => {
@@ -253,11 +259,6 @@ impl RecordedRun<'_> {
                         || loss.is_some_and(|loss| loss.lost.contains(&it.target.region)))
             })
     }
-}
-
-/// Whether the user's word names this key or resource. The parameter `/flag` is recorded as `flag`.
-fn is_named(name: &str, word: &str) -> bool {
-    name == key_name(word) || Some(name) == word.strip_prefix('/')
 }
 
 impl Judgement {

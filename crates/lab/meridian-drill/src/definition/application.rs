@@ -52,8 +52,8 @@ pub struct ApplicationPlan {
     #[arg(long, value_name = "KEY")]
     #[serde(default)]
     pub accept_unreadable: Vec<String>,
-    /// State that the application needs only its first read of this secret, parameter, bucket or
-    /// table. `Decrypt` stands for those requests of its start. May be repeated.
+    /// State that the application needs only its first read of this secret or parameter, or of each
+    /// entry of this bucket or table. `Decrypt` stands for ciphertexts. May be repeated.
     #[arg(long, value_name = "NAME")]
     #[serde(default)]
     pub read_once: Vec<String>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::{
-    application::{APP_RTO, Application, ApplicationReport, RecordedRun, judge, render},
+    application::{APP_RTO, Application, ApplicationReport, HoldStep, RecordedRun, judge, render},
     checks::Check,
     context::Context,
     definition::{Claim, RestartApp, Time},
@@ -116,17 +116,25 @@ impl Context<'_> {
 
     /// Keeps a Region away until the application has had to use another.
     async fn hold_outage(&mut self) -> Result<(), Error> {
-        let windows = self.faults.windows();
-        let is_needed = |it: &Application| it.needs_longer_outage(windows, self.targets.app_rto);
-        if self.has_fixed_timing || !self.application.as_ref().is_some_and(is_needed) {
+        let is_needed = |context: &Self| {
+            let (windows, rto) = (context.faults.windows(), context.targets.app_rto);
+            let application = context.application.as_ref();
+            application.is_some_and(|it| it.hold_step(windows, rto) != HoldStep::End)
+        };
+        if self.has_fixed_timing || !is_needed(self) {
             return Ok(());
         }
-        // Some of its keys may be needed only for the check.
-        let since_ms = windows.iter().map(|it| it.from_ms).max();
-        self.check_application(since_ms.unwrap_or(0)).await;
+        let since_ms = self.faults.windows().iter().map(|it| it.from_ms).max();
         let why = "the outage continues, to outlast the application's caches and session";
-        self.wait_while(Application::needs_longer_outage, why)
-            .await?;
+        loop {
+            // Some of its keys may be needed only for the check.
+            self.check_application(since_ms.unwrap_or(0)).await;
+            self.wait_while(|it, all, rto| it.hold_step(all, rto) == HoldStep::Wait, why)
+                .await?;
+            if !is_needed(self) {
+                break;
+            }
+        }
         self.prolong_faults().await?;
         Ok(())
     }

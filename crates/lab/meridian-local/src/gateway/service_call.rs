@@ -70,7 +70,7 @@ impl Gateway {
             return Ok(response);
         };
         if !response.status().is_client_error() && !response.status().is_server_error() {
-            pending.note_copies(call.copied_to().await);
+            pending.note_data(call.item_digests(), call.copied_to().await);
             // An object may be of any size, and the recording needs nothing of it.
             pending.respond(http::StatusCode::OK, &[]);
             return Ok(response);

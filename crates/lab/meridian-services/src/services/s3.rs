@@ -38,6 +38,11 @@ const KEYLESS: [&str; 9] = [
     "RestoreObject",
 ];
 
+/// Returns the key of the object that a routed request names.
+pub(crate) fn object_key(call: &Call) -> String {
+    Location::of(call).key
+}
+
 pub(super) async fn handle(call: &Call) -> Reply {
     dispatch(call, &Location::of(call)).await.map_kms(translate)
 }

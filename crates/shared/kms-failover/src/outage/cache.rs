@@ -1,7 +1,7 @@
 //! Decides whether an outage has outlasted a program's caches. One request to a survivor does not
 //! show that, because a health check may send it while the real work runs on a cached key.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// In the encryption context of a hierarchical keyring's branch key.
 pub const BRANCH_KEY_NAME: &str = "branch-key-id";
@@ -38,6 +38,11 @@ pub enum TrafficKind {
 pub struct KeyTraffic<'a> {
     pub job: KeyJob,
     pub kind: TrafficKind,
+    /// Digests of what it has read, except for the program's own data. Each may be a setting, whose
+    /// cache the reads of other data must not hide.
+    pub items: Vec<u64>,
+    /// Whether it has decrypted a ciphertext that a survivor may have made, as for a multi-keyring.
+    pub may_be_copy: bool,
     /// Equal for operations that can replace each other.
     pub purpose: &'a str,
     /// In an outage, those to a lost Region have failed, and the others have succeeded.
@@ -97,7 +102,8 @@ impl CacheState {
         if let Some(&job) = open.iter().find(|job| !may_be_one_time(job)) {
             return Self::Unrepeated(job.clone());
         }
-        open.retain(|job| !is_declared(job));
+        open.extend(unrepeated_items(before, during));
+        let open = BTreeSet::from_iter(open.into_iter().filter(|job| !is_declared(job)));
         if !open.is_empty() {
             Self::ReadOnce(open.into_iter().cloned().collect())
         } else if is_for_probes || jobs(before, true).is_empty() {
@@ -125,11 +131,6 @@ impl KeyJob {
             true => &self.key,
             false => &self.operation,
         }
-    }
-
-    /// The parameter `/flag` is recorded as `flag`.
-    pub fn is_named(&self, word: &str) -> bool {
-        [word, word.strip_prefix('/').unwrap_or(word)].contains(&self.name())
     }
 
     fn makes_key_or_token(&self) -> bool {
@@ -193,6 +194,28 @@ fn unrepeated<'a>(before: &'a [KeyTraffic<'_>], during: &[KeyTraffic<'_>]) -> Ve
     open.into_iter().map(|(job, _)| job).collect()
 }
 
+/// Returns the jobs of the items that only a lost Region has served.
+fn unrepeated_items<'a>(
+    before: &'a [KeyTraffic<'a>],
+    during: &'a [KeyTraffic<'a>],
+) -> Vec<&'a KeyJob> {
+    let items = |traffic: &'a [KeyTraffic<'a>], is_lost| {
+        let wanted = traffic.iter().filter(|it| it.is_to_lost_region == is_lost);
+        BTreeMap::from_iter(wanted.flat_map(|it| it.items.iter().map(move |item| (item, it))))
+    };
+    let (mut open, routine) = (items(before, true), items(before, false));
+    let mut served = items(during, false);
+    served.retain(|item, _| open.remove(item).is_none() && !routine.contains_key(item));
+    open.retain(|item, old| {
+        // Each copy stands for one ciphertext.
+        let mut copies = served.extract_if(.., |_, new| {
+            new.may_be_copy && !old.job.is_resource && new.job.context == old.job.context
+        });
+        !routine.contains_key(item) && copies.next().is_none()
+    });
+    open.into_values().map(|it| &it.job).collect()
+}
+
 fn purposes<'a, 't: 'a>(
     traffic: impl Iterator<Item = &'a KeyTraffic<'t>>,
 ) -> Vec<(&'a KeyJob, &'a str)> {
@@ -211,15 +234,19 @@ mod tests {
     const PROBES: u64 = 70;
 
     /// Reads words such as `Decrypt:KEY:CONTEXT@home`. A `!` marks a request during a probe, and
-    /// a `^` one at the start. `?`, `~`, `=` and `+` mark the kinds after `Own`.
+    /// a `^` one at the start. `?`, `~`, `=` and `+` mark the kinds after `Own`, `#1` an item,
+    /// and `#9` a copy.
     fn traffic(words: &str) -> Vec<KeyTraffic<'_>> {
         let one = |word: &str| {
             let (name, region) = word
                 .trim_start_matches(['!', '^', '?', '~', '=', '+'])
                 .split_once('@')
                 .unwrap();
+            let (name, item) = name.split_once('#').unwrap_or((name, ""));
             KeyTraffic {
                 job: job(name),
+                items: Vec::from_iter(item.parse::<u64>()),
+                may_be_copy: item == "9",
                 kind: match word.chars().next() {
                     Some('?') => TrafficKind::ForCheck,
                     Some('~') => TrafficKind::ByService,
@@ -276,6 +303,22 @@ mod tests {
         ] {
             assert!(matches!(with(jobs), Unrepeated(_)), "{jobs}");
         }
+    }
+
+    #[test]
+    fn reads_of_other_data_do_not_hide_a_cached_item() {
+        for (name, mark) in [("GetObject:b", "="), ("Decrypt:b", "^"), ("Decrypt:b", "?")] {
+            let before = format!("{mark}{name}#1@home {name}@home");
+            let with = |more: &str| state(&before, &format!("!{name}@spare {more}"), 1);
+            for other in ["", &format!("{name}#2@spare"), &format!("{name}#1@home")] {
+                assert_eq!(with(other), ReadOnce(vec![job(name)]), "{name} {other}");
+            }
+            assert_eq!(with(&format!("{name}#1@spare")), Outlasted);
+        }
+        let before = "Decrypt:a#0@home Decrypt:a#1@home";
+        let one = "!Decrypt:a#9@spare";
+        assert_eq!(state(before, one, 1), ReadOnce(vec![job("Decrypt:a")]));
+        assert_eq!(state("Decrypt:a#0@home", one, 1), Outlasted);
     }
 
     #[test]

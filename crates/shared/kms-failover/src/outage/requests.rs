@@ -43,6 +43,9 @@ pub struct UserRequest {
     /// Whether a service such as S3 has sent it, with success, for the program.
     #[serde(default)]
     pub is_by_service: bool,
+    /// Digests of the objects, items or ciphertexts that it has read, if they may be settings.
+    #[serde(default)]
+    pub items: Vec<u64>,
     pub result: RequestResult,
     pub count: u64,
 }
@@ -87,7 +90,7 @@ impl RequestLog {
         let is_full = self.ended.len() >= MAX_ENTRIES;
         let equal = self.ended.iter_mut().rev().take(MERGE_DEPTH).find(|it| {
             it.at_ms.abs_diff(new.at_ms) < MERGE_MS
-                && it.context == new.context
+                && (&it.context, &it.items) == (&new.context, &new.items)
                 && (it.source, &it.target, &it.result) == (new.source, &new.target, &new.result)
         });
         match equal {

@@ -88,6 +88,11 @@ pub fn key_name(name: &str) -> &str {
     resource.strip_prefix("key/").unwrap_or(resource)
 }
 
+/// Whether the user's word names this key or resource. The parameter `/flag` is recorded as `flag`.
+pub fn is_named(name: &str, word: &str) -> bool {
+    name == key_name(word) || Some(name) == word.strip_prefix('/')
+}
+
 /// Equal for operations that can replace each other.
 pub fn purpose(target: &RequestTarget) -> &str {
     match target.operation.as_str() {

@@ -648,12 +648,60 @@ fn a_setting_from_the_start_may_be_cached_unless_the_user_names_it() {
             ("Decrypt", NotChecked),
             ("database", Shown),
             ("/database", Shown),
+            ("arn:aws:s3:::database", Shown),
         ] {
             run.read_once = vec![word.into()];
             let serving = run.judge(true, &[]).claims[0].clone();
             assert_eq!(serving.state, expected, "{operation} {word}");
             assert!(expected == Shown || serving.evidence.ends_with("--read-once database"));
         }
+    }
+}
+
+#[test]
+fn an_unknown_word_of_read_once_is_named_and_not_relied_on() {
+    let mut run = Simulation::run(correct());
+    run.read_once = vec!["Decrypt".into(), "databse".into()];
+    let judgement = run.judge(true, &[]);
+    let named = judgement.warnings.iter();
+    let named = Vec::from_iter(named.filter(|it| it.contains("--read-once")));
+    assert!(matches!(named[..], [it] if it.contains("databse")));
+    assert_eq!(state(&judgement, Claim::Serving), Shown);
+    assert!(!judgement.claims[0].evidence.contains("--read-once"));
+}
+
+#[test]
+fn the_data_of_the_probes_hides_no_setting_in_the_same_table() {
+    // The probes begin at 1,100 ms, and the setup ends at 1,000.
+    for (read_ms, written_ms, expected) in [
+        (1_050, 500, NotChecked),
+        (1_150, 500, NotChecked),
+        (1_150, 1_020, NotChecked),
+        (1_050, 1_160, NotChecked),
+        (1_150, 1_140, Shown),
+        (1_150, 1_160, Shown),
+    ] {
+        let mut run = Simulation::run(correct());
+        run.evidence.first_probe = Some(1_100..1_200);
+        let mut sent = vec![
+            ("dynamodb:PutItem", HOME, written_ms, 1),
+            ("dynamodb:GetItem", HOME, read_ms, 1),
+        ];
+        sent.sort_by_key(|it| it.2);
+        for fault in &run.faults {
+            sent.push(("dynamodb:PutItem", SPARE, fault.from_ms + 1_000, 2));
+            sent.push(("dynamodb:GetItem", SPARE, fault.from_ms + 1_001, 2));
+        }
+        for (operation, region, at_ms, item) in sent {
+            let mut sent = request(operation, region, RequestResult::Succeeded);
+            match operation.ends_with("GetItem") {
+                true => sent.items.read = vec![item],
+                false => sent.items.written = vec![item],
+            }
+            run.evidence.add(RecordedRequest { at_ms, ..sent });
+        }
+        let serving = state(&run.judge(true, &[]), Claim::Serving);
+        assert_eq!(serving, expected, "{read_ms} {written_ms}");
     }
 }
 

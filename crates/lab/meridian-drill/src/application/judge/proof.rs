@@ -211,7 +211,10 @@ impl<'a> Proof<'a> {
         }
         shown(Served {
             has_probe,
-            is_read_once: !self.run.plan.read_once.is_empty(),
+            is_read_once: self
+                .run
+                .held_outage()
+                .is_some_and(|it| it.needs_read_once()),
             faults: times.len(),
             took_ms: times.into_iter().max().unwrap_or(0),
         })

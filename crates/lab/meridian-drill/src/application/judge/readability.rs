@@ -1,6 +1,6 @@
 //! Judges the application's data without a lost Region.
 
-use kms_failover::outage::{FailureCause, RequestSource};
+use kms_failover::outage::{FailureCause, RequestSource, is_named};
 use meridian_local::call_fault::key_name;
 use meridian_report::Verdict::{Failed, Inconclusive, Passed};
 
@@ -54,7 +54,7 @@ impl Judgement {
                 .iter()
                 .filter_map(|it| it.key.as_ref())
                 .chain(evidence.failed_replications.iter().map(|it| &it.bucket));
-            if !resources.any(|it| super::is_named(it, name))
+            if !resources.any(|it| is_named(it, name))
                 && !keys
                     .iter()
                     .any(|it| evidence.data.names_of(it.key).contains(key_name(name)))

@@ -158,6 +158,7 @@ pub(crate) enum Statement {
         unchecked: u64,
     },
     UnknownAcceptedKey(String),
+    UnknownReadOnce(String),
 
     // The claim `serving`.
     NeedsProbe,

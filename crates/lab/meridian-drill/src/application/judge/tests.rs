@@ -339,6 +339,7 @@ pub(super) fn request(operation: &str, region: &str, result: RequestResult) -> R
         is_short_session: false,
         service_caller: None,
         copied_to: None,
+        items: Default::default(),
     }
 }
 

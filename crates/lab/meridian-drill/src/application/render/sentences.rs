@@ -188,6 +188,9 @@ pub(super) fn sentence(statement: &Statement) -> String {
         UnknownAcceptedKey(name) => {
             format!("--accept-unreadable names {name}, but no request has used a key by that name")
         }
+        UnknownReadOnce(name) => {
+            format!("--read-once names {name}, but the application has read nothing by that name")
+        }
 
         NeedsProbe => "Only some of its requests succeeded; add a --probe".into(),
         ServedFromCache {
@@ -206,8 +209,8 @@ pub(super) fn sentence(statement: &Statement) -> String {
                 ))
         ),
         MayRefreshLater { held_ms, jobs } => format!(
-            "It may have served from a cache: for {}, it did not repeat {} in a surviving Region; \
-             raise --hold, or, if it can keep its first result for good, pass {}",
+            "It may have served from a cache: for {}, it did not repeat each {} in a surviving \
+             Region; raise --hold, or, if it can keep its first result for good, pass {}",
             time(*held_ms),
             Vec::from_iter(jobs.iter().map(job)).join(", "),
             Vec::from_iter(BTreeSet::from_iter(

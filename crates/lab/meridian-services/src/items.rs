@@ -1,0 +1,166 @@
+//! Digests of the objects and items that a request names. By them, a drill tells the read of a
+//! setting from that of the program's own data in the same bucket or table.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+
+use crate::{Call, call::resource_name, services::s3};
+
+/// Enough for the keys of DynamoDB's largest batch of reads.
+const MAX_DIGESTS: usize = 256;
+
+/// One for each name of an object or a parameter, or for each attribute with its value.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ItemDigests {
+    /// Those by which it has selected its data.
+    pub read: Vec<u64>,
+    /// Those by which a later read can find what it has written.
+    pub written: Vec<u64>,
+}
+
+impl Call {
+    /// Returns what a successful request has read and written.
+    pub fn item_digests(&self) -> ItemDigests {
+        let object = || vec![digest(s3::object_key(self))];
+        let mut digests = ItemDigests::default();
+        match (self.service(), self.operation()) {
+            ("s3", "GetObject") => digests.read = object(),
+            ("s3", "PutObject" | "CopyObject" | "CompleteMultipartUpload") => {
+                digests.written = object();
+            }
+            (service @ ("dynamodb" | "ssm" | "secretsmanager"), operation) => {
+                let input = serde_json::from_slice(&self.body).unwrap_or_default();
+                digests = of_json(service, operation, &input);
+            }
+            _ => {}
+        }
+        digests
+    }
+}
+
+fn of_json(service: &str, operation: &str, input: &Value) -> ItemDigests {
+    let mut values = Vec::new();
+    if service == "dynamodb" {
+        attributes("", input, &mut values);
+    } else if let Some(names) = input.get("Names").or(input.get("SecretIdList")) {
+        let names = names.as_array().into_iter().flatten();
+        let names = names.filter_map(Value::as_str);
+        values.extend(names.map(|it| digest(resource_name(service, it))));
+    }
+    values.truncate(MAX_DIGESTS);
+    let statement = input.get("Statement").and_then(Value::as_str);
+    let verb = statement.and_then(|it| it.split_whitespace().next());
+    let is_write = verb.is_some_and(|it| !it.eq_ignore_ascii_case("select"))
+        || ["Put", "Update", "Write"]
+            .iter()
+            .any(|it| operation.contains(it));
+    let (read, written) = match is_write {
+        true => (Vec::new(), values),
+        false => (values, Vec::new()),
+    };
+    ItemDigests { read, written }
+}
+
+fn attributes(name: &str, value: &Value, found: &mut Vec<u64>) {
+    match (scalar(value), value) {
+        (Some(text), _) => found.push(digest((name, text))),
+        (None, Value::Array(all)) => all.iter().for_each(|it| attributes("", it, found)),
+        (None, Value::Object(all)) => {
+            for (name, member) in all {
+                match name.as_str() {
+                    "ExpressionAttributeValues" => found.extend(equalities(value)),
+                    // No key is nested.
+                    "M" | "L" | "ExclusiveStartKey" => {}
+                    _ => attributes(name, member, found),
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Returns the attributes that a request compares with, or sets to, a value. The bounds of a range
+/// are left out, because they are often the present time.
+fn equalities(request: &Value) -> Vec<u64> {
+    let names = ["KeyCondition", "Update", "Filter"].map(|it| format!("{it}Expression"));
+    let expression = names.iter().find_map(|it| request.get(it)?.as_str());
+    let text = expression.unwrap_or_default().replace('=', " = ");
+    let words = text.split(|it: char| it.is_whitespace() || "(),".contains(it));
+    let words = Vec::from_iter(words.filter(|it| !it.is_empty()));
+    let pair = |words: &[&str]| {
+        let (&[name, "=", value] | &["begins_with", name, value]) = words else {
+            return None;
+        };
+        let aliases = request.get("ExpressionAttributeNames");
+        let name = aliases
+            .and_then(|it| it.get(name)?.as_str())
+            .unwrap_or(name);
+        let value = scalar(request.get("ExpressionAttributeValues")?.get(value)?)?;
+        (!name.ends_with(['<', '>'])).then(|| digest((name, value)))
+    };
+    words.windows(3).filter_map(pair).collect()
+}
+
+fn scalar(value: &Value) -> Option<&str> {
+    ["S", "N", "B"]
+        .iter()
+        .find_map(|kind| value.get(kind)?.as_str())
+}
+
+fn digest(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_write_covers_the_reads_of_its_item_and_no_other() {
+        let item = json!({ "id": { "S": "7" }, "tenant": { "S": "acme" } });
+        let batch = json!({ "RequestItems": { "t": [{ "PutRequest": { "Item": item } }] } });
+        let written = of_json("dynamodb", "BatchWriteItem", &batch).written;
+        let key = |id| json!({ "id": { "S": id } });
+        let query = |condition, id| {
+            json!({
+                "KeyConditionExpression": condition,
+                "ExpressionAttributeNames": { "#n": "id" },
+                "ExpressionAttributeValues": { ":v": { "S": id }, ":t": { "N": "1" } },
+            })
+        };
+        let keys = json!({ "RequestItems": { "t": { "Keys": [key("7"), key("config")] } } });
+        for (operation, input, is_own) in [
+            ("GetItem", json!({ "Key": key("7") }), true),
+            ("GetItem", json!({ "Key": key("acme") }), false),
+            ("Query", query("(#n = :v AND at >= :t)", "7"), true),
+            ("Query", query("id=:v and at<=:t", "7"), true),
+            ("Query", query("id = :v", "acme"), false),
+            ("Query", query("id = :v AND begins_with(a, :t)", "7"), false),
+            ("BatchGetItem", keys, false),
+        ] {
+            let read = of_json("dynamodb", operation, &input).read;
+            assert!(!read.is_empty());
+            let is_covered = read.iter().all(|it| written.contains(it));
+            assert_eq!(is_covered, is_own, "{input}");
+        }
+    }
+
+    #[test]
+    fn a_statement_reads_or_writes_its_parameters() {
+        let [insert, select] = ["INSERT INTO t", "select * from t"].map(|it| {
+            let input = json!({ "Statement": it, "Parameters": [{ "S": "7" }] });
+            of_json("dynamodb", "ExecuteStatement", &input)
+        });
+        assert!(insert.read.is_empty() && select.written.is_empty());
+        assert!(insert.written == select.read && select.read.len() == 1);
+    }
+
+    #[test]
+    fn a_parameter_is_the_same_in_each_region() {
+        let of = |name| of_json("ssm", "GetParameters", &json!({ "Names": [name] }));
+        assert_eq!(of("a"), of("arn:aws:ssm:eu-west-1:0:parameter/a"));
+        assert_ne!(of("a"), of("b"));
+    }
+}
