@@ -20,7 +20,7 @@ const PAGE_SIZE: usize = 200;
 const MAX_CLIENTS: usize = 100;
 const MAX_TEXT_CHARS: usize = 160;
 /// The pytest plugin sends it from its own process, and so finds the requests of its children.
-pub(crate) const TEST_PROCESS_HEADER: &str = "x-meridian-test-process";
+pub(crate) const TEST_PROCESS_HEADER: &str = "x-pytest-meridian";
 
 /// One request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

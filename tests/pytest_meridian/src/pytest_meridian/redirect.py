@@ -136,7 +136,7 @@ class Redirection:
         is_presigned = request.context.get("is_presign_request")
         if what.startswith("kms:") and not is_presigned and self._observer.note_request(region):
             # The gateway counts the requests without it as those of children.
-            request.headers["X-Meridian-Test-Process"] = "true"
+            request.headers["X-Pytest-Meridian"] = "true"
         is_direct = getattr(present, "method", None) == "explicit" and host == destination.endpoint
         key = present and _key(present)
         if key and MERIDIAN_KEY.fullmatch(key):
