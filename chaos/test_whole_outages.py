@@ -30,7 +30,7 @@ DEFECTS = {
     "region-at-start": ("serving", "no-failover"),
     "hidden-by-health-check": ("serving", "partial-failover"),
     "setting-region-at-start": ("serving", "service-dependency"),
-    "stored-setting-region-at-start": ("serving", "service-dependency"),
+    "stored-setting-region-at-start": ("serving", "partial-failover"),
     "renewal-at-home": ("permissions", "sts-dependency"),
     "stale-alias": ("return", "alias"),
     "legacy": ("earlier-data", "single-region-key"),
