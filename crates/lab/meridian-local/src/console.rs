@@ -66,7 +66,7 @@ pub fn start(dir: &DataDir, cluster: &Cluster, place: Place) -> Result<Option<Se
     let address = Address { port, token };
     address.save(dir)?;
     let console = Console {
-        deployment: Arc::new(Local { dir: dir.clone() }),
+        deployment: Arc::new(Local::new(dir.clone())),
         caller: caller(dir, cluster)?,
         token: Token::new(address.token),
         heartbeat: Heartbeat::Beats,
@@ -136,13 +136,22 @@ fn caller(dir: &DataDir, cluster: &Cluster) -> Result<Caller, Error> {
 /// The cluster in a directory.
 struct Local {
     dir: DataDir,
+    connections: status::NodeConnections,
+}
+
+impl Local {
+    fn new(dir: DataDir) -> Self {
+        let connections = Default::default();
+        Self { dir, connections }
+    }
 }
 
 impl Deployment for Local {
     fn view(&self) -> Reply<'_, shown::View> {
         Box::pin(async {
             let report = control::report(&self.dir).await.map_err(refused)?;
-            let status = status::collect(&self.dir, &report).await.map_err(refused)?;
+            let status = status::collect(&self.dir, &report, &self.connections);
+            let status = status.await.map_err(refused)?;
             let records = faults::list(&self.dir).await.map_err(refused)?;
             let others = records.iter().filter_map(unmapped_fault).collect();
             Ok(view(&status, others))
@@ -152,7 +161,7 @@ impl Deployment for Local {
     fn drill_view<'a>(&'a self, dir: &'a Path) -> Reply<'a, shown::View> {
         Box::pin(async {
             let dir = DataDir::new(dir).map_err(refused)?;
-            Self { dir }.view().await
+            Self::new(dir).view().await
         })
     }
 

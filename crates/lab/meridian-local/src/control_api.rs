@@ -21,9 +21,11 @@ pub use access::{Access, TOKEN_VARIABLE};
 
 use crate::{
     commands::remote::{self, RemoteTarget},
+    control,
     error::Error,
     layout::DataDir,
     ports,
+    status::{self, NodeConnections},
 };
 
 const OPENAPI: &str = include_str!("../../../../proto/control-api.yaml");
@@ -38,6 +40,7 @@ struct Rejection(StatusCode, String);
 struct Api {
     dir: DataDir,
     access: Access,
+    connections: NodeConnections,
 }
 
 /// Serves the API until the handle is dropped, and records its address and token in `dir`.
@@ -48,6 +51,7 @@ pub fn start(dir: &DataDir, address: SocketAddr) -> Result<AbortOnDropHandle<()>
     let api = Arc::new(Api {
         dir: dir.clone(),
         access,
+        connections: NodeConnections::default(),
     });
     let handle = move |stream, _, slot| api.clone().serve(stream, slot);
     let serving = Slots::new(MAX_CONNECTIONS).serve(listener, handle);
@@ -87,16 +91,29 @@ impl Api {
             return Ok(respond(StatusCode::OK, "application/yaml", OPENAPI.into()));
         }
         let words = routes::command(&head.method, &head.uri, &body.to_bytes(), &self.dir.name())?;
-        // The command runs to its end even if the client hangs up.
-        let running = tokio::spawn(remote::run(RemoteTarget::Local(self.dir.clone()), words));
-        match running.await.unwrap_or(Err(Error::Interrupted)) {
-            Ok(output) => {
-                let body = output.json + "\n";
+        let result = if words == ["local", "status", "--"] {
+            self.status().await
+        } else {
+            // The command runs to its end even if the client hangs up.
+            let running = tokio::spawn(remote::run(RemoteTarget::Local(self.dir.clone()), words));
+            let output = running.await.unwrap_or(Err(Error::Interrupted));
+            output.map(|it| it.json)
+        };
+        match result {
+            Ok(json) => {
+                let body = json + "\n";
                 Ok(respond(StatusCode::OK, "application/json", body.into()))
             }
             Err(Error::Usage(why)) => Err(Rejection(StatusCode::BAD_REQUEST, why)),
             Err(error) => Err(Rejection(StatusCode::CONFLICT, error.explain())),
         }
+    }
+
+    /// Clients poll it, and a command's thread could keep no connection to the nodes.
+    async fn status(&self) -> Result<String, Error> {
+        let report = control::report(&self.dir).await?;
+        let status = status::collect(&self.dir, &report, &self.connections).await?;
+        Ok(serde_json::to_string_pretty(&status).unwrap_or_default())
     }
 }
 

@@ -206,7 +206,7 @@ pub async fn start_all(dir: &DataDir, wait: Duration) -> Result<(), Error> {
         let mut report = control::report_when(dir, AwaitedState::Ready).await?;
         if asked_at.elapsed() > Duration::from_secs(1) {
             asked_at = Instant::now();
-            let status = crate::status::collect(dir, &report).await?;
+            let status = crate::status::collect(dir, &report, &Default::default()).await?;
             for (region, status) in report.regions.iter_mut().zip(status.regions) {
                 let is_member = |id| status.leader.is_none() || status.members.contains(&id);
                 region.nodes.retain(|node| is_member(node.id));

@@ -1,16 +1,22 @@
 //! The status of a local cluster: what the supervisor sees of the processes, joined with what each
 //! node says of its Region.
 
-use futures::future::join_all;
+use futures::future::try_join_all;
 use kms_admin::{
+    AdminClient, OperatorError,
     health::Observations,
     node_file::Role,
     operator::{NodeView, Operator, PeerView},
 };
 use kms_types::{Availability, Region};
 use meridian_services::ServicesReport;
+use parking_lot::Mutex;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, HashMap},
+    net::SocketAddr,
+};
+use tokio::sync::OnceCell;
 
 use crate::{
     console_address,
@@ -100,16 +106,58 @@ pub struct NodeStatus {
     pub raft: Option<NodeView>,
 }
 
+/// Connections to the nodes. Their handshakes would be most of the cost of each status.
+#[derive(Default)]
+pub struct NodeConnections(Mutex<HashMap<SocketAddr, AdminClient>>);
+
+impl NodeConnections {
+    /// Asks every running node, and returns the responses by address.
+    async fn views(&self, dir: &DataDir, report: &Report) -> Result<NodeViews, Error> {
+        let mut kept = std::mem::take(&mut *self.0.lock());
+        let loaded = &OnceCell::new();
+        let ask = async |address: SocketAddr, kept: Option<AdminClient>| {
+            if let Some(mut client) = kept {
+                match client.view().await {
+                    Ok(view) => return Ok(Some((address, client, view))),
+                    Err(OperatorError::Silent { .. }) => return Ok(None),
+                    // The node may have started again since the last status.
+                    Err(_) => {}
+                }
+            }
+            let operator = loaded.get_or_try_init(async || Operator::of_cluster(dir));
+            let Ok(mut client) = operator.await?.connect(&address.to_string()).await else {
+                return Ok(None);
+            };
+            let view = client.view().await.ok();
+            Ok::<_, Error>(view.map(|view| (address, client, view)))
+        };
+        let mut requests = Vec::new();
+        for node in report.regions.iter().flat_map(|it| &it.nodes) {
+            // A frozen process accepts connections, and asking it would take the whole timeout.
+            if node.process == ProcessState::Running {
+                requests.push(ask(node.cluster, kept.remove(&node.cluster)));
+            }
+        }
+        let mut views = NodeViews::new();
+        for (address, client, view) in try_join_all(requests).await?.into_iter().flatten() {
+            self.0.lock().insert(address, client);
+            views.insert(address, view);
+        }
+        Ok(views)
+    }
+}
+
+type NodeViews = HashMap<SocketAddr, NodeView>;
+
 /// Asks every running node; who does not answer is shown as silent.
-pub async fn collect(dir: &DataDir, report: &Report) -> Result<ClusterStatus, Error> {
-    let operator = Operator::of_cluster(dir)?;
-    let regions = join_all(
-        report
-            .regions
-            .iter()
-            .map(|region| region_status(&operator, region)),
-    )
-    .await;
+pub async fn collect(
+    dir: &DataDir,
+    report: &Report,
+    connections: &NodeConnections,
+) -> Result<ClusterStatus, Error> {
+    let mut views = connections.views(dir, report).await?;
+    let regions = report.regions.iter();
+    let regions = regions.map(|it| region_status(it, &mut views)).collect();
     Ok(ClusterStatus {
         data_dir: report.data_dir.clone(),
         supervisor_pid: report.pid,
@@ -124,8 +172,9 @@ pub async fn collect(dir: &DataDir, report: &Report) -> Result<ClusterStatus, Er
     })
 }
 
-async fn region_status(operator: &Operator, region: &RegionReport) -> RegionStatus {
-    let nodes = join_all(region.nodes.iter().map(|node| node_status(operator, node))).await;
+fn region_status(region: &RegionReport, views: &mut NodeViews) -> RegionStatus {
+    let nodes = region.nodes.iter();
+    let nodes = Vec::from_iter(nodes.map(|it| node_status(it, views.remove(&it.cluster))));
     let seen = Observations {
         views: nodes.iter().filter_map(|node| node.raft.clone()).collect(),
         is_local: true,
@@ -157,15 +206,7 @@ async fn region_status(operator: &Operator, region: &RegionReport) -> RegionStat
     }
 }
 
-async fn node_status(operator: &Operator, node: &NodeReport) -> NodeStatus {
-    // A frozen process accepts connections and answers none: asking it would take the whole
-    // time-out.
-    let answers = node.process == ProcessState::Running;
-    let raft = if answers {
-        operator.status(&node.cluster.to_string()).await.ok()
-    } else {
-        None
-    };
+fn node_status(node: &NodeReport, raft: Option<NodeView>) -> NodeStatus {
     NodeStatus {
         id: node.id,
         process: node.process.clone(),

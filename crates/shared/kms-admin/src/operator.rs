@@ -336,25 +336,31 @@ impl Operator {
 
     /// What the node at `address` says, if it says so soon.
     pub async fn status(&self, address: &str) -> Result<NodeView, OperatorError> {
-        let mut client = self.connect(address).await?;
-        let status = status_of(&mut client).await?;
+        self.connect(address).await?.view().await
+    }
+
+    /// Like [`Self::status`], as the node has sent it.
+    pub async fn whole_status(&self, address: &str) -> Result<messages::NodeStatus, OperatorError> {
+        status_of(&mut self.connect(address).await?).await
+    }
+}
+
+impl AdminClient {
+    /// [`Operator::status`] on this connection.
+    pub async fn view(&mut self) -> Result<NodeView, OperatorError> {
+        let status = status_of(self).await?;
         let member = |it: &messages::Member| {
             let key = it.key.as_ref().and_then(|key| key.parse().ok());
             (it.node, (it.cluster.clone(), key))
         };
         let report = Some(MembersReport {
-            server: client.server().clone(),
+            server: self.server().clone(),
             members: status.members.iter().map(member).collect(),
         });
         Ok(NodeView {
             report,
             ..view(status)
         })
-    }
-
-    /// Like [`Self::status`], as the node has sent it.
-    pub async fn whole_status(&self, address: &str) -> Result<messages::NodeStatus, OperatorError> {
-        status_of(&mut self.connect(address).await?).await
     }
 }
 

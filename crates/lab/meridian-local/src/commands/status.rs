@@ -21,7 +21,7 @@ pub struct StatusArgs {
 
 pub(super) async fn run(args: &StatusArgs) -> Result<CommandOutput, Error> {
     let dir = args.output.data_dir()?;
-    let status = collect(&dir, &control::report(&dir).await?).await?;
+    let status = collect(&dir, &control::report(&dir).await?, &Default::default()).await?;
     let text = status_text::render(&status);
     Ok(args.output.reply(text.trim_end(), &status))
 }

@@ -42,7 +42,8 @@ impl Changes {
 pub(super) async fn show(running: &Running, mut changes: Changes) {
     kms_os::say::exit_when_unread();
     let terminal = std::io::stdout().is_terminal();
-    // Each refresh connects to every node.
+    let connections = status::NodeConnections::default();
+    // Each refresh asks every node.
     let groups = running.cluster.regions.chunks(MAX_DETAILED_REGIONS);
     let period: Duration = groups.map(|_| REFRESH).sum();
     let mut ticks = tokio::time::interval(period.max(REFRESH));
@@ -53,7 +54,7 @@ pub(super) async fn show(running: &Running, mut changes: Changes) {
             return;
         };
         if terminal {
-            let Ok(status) = status::collect(&running.dir, &report).await else {
+            let Ok(status) = status::collect(&running.dir, &report, &connections).await else {
                 continue;
             };
             let text = format!(
