@@ -561,6 +561,10 @@ def test_an_outage_that_misses_the_program_is_an_error_in_a_clean_shell(pytester
             kms_chaos.kill("eu-west-1")
             boto3.client("kms", os.getenv("AWS_REGION", "eu-west-1")).list_keys()
 
+        def test_only_node(kms_chaos):
+            kms_chaos.kill("eu-west-1/leader")
+            subprocess.check_call([sys.executable, "-c", "import boto3; boto3.client('kms').list_keys()"])
+
         def test_earlier_default(kms_chaos):
             kms_chaos.kill("us-east-1")
             EARLY.list_keys()
@@ -568,7 +572,35 @@ def test_an_outage_that_misses_the_program_is_an_error_in_a_clean_shell(pytester
     )
     results = failures(pytester, "--meridian-regions=us-east-1,eu-west-1")
     assert [results.pop(name) for name in ("test_unaffected", "test_request_on_its_way")] == [None, None]
-    assert ["allow_unused" in (failure or "") for failure in results.values()] == [True] * 3, results
+    assert ["allow_unused" in (failure or "") for failure in results.values()] == [True] * 4, results
+
+
+def test_a_cluster_that_is_requested_by_name_gets_the_requests(pytester, aws):
+    pytester.makepyfile(
+        """
+        import boto3, pytest
+
+        @pytest.fixture(scope="module")
+        def wide(request):
+            return request.getfixturevalue("kms_cluster")
+
+        @pytest.mark.parametrize("turn", range(2))
+        def test_by_name(request, turn):
+            cluster = request.getfixturevalue("kms_cluster")
+            boto3.client("kms", "us-east-1").list_keys()
+            assert len(cluster.calls()) == 1
+
+        def test_wide(wide):
+            pass
+
+        def test_fallback(kms_chaos):
+            kms_chaos.kill("ap-southeast-2")
+            boto3.client("kms", boto3.Session().region_name or "ap-southeast-2").list_keys()
+        """
+    )
+    results = failures(pytester)
+    assert "as an argument" in results.pop("test_wide") and "allow_unused" in results.pop("test_fallback")
+    assert list(results.values()) == [None, None] and aws == []
 
 
 def test_a_failover_from_the_tests_own_default_passes(pytester, aws):

@@ -332,13 +332,19 @@ class Cluster:
         if arguments[0] == "local" and "id" in answer and "seed" in answer:
             if regions := frozenset(regions_named(*arguments)):
                 self.begin_faults()
-                is_outage = arguments[1] in ("kill", "stop", "pause") and regions.issubset(arguments)
+                is_outage = arguments[1] in ("kill", "stop", "pause") and all(
+                    region in arguments or self._lacks_majority(region) for region in regions
+                )
                 self._targets_by_fault[answer["id"]] = FaultTarget(regions, is_outage)
                 self.fault_targets.add(FaultTarget(regions, is_outage))
             # Ids start again after a reset.
             del self.helper_matches[answer["id"]]
             self.unchecked_faults += [answer["id"]] if arguments[1] == "fail-calls" else []
         return answer
+
+    def _lacks_majority(self, region: str) -> bool:
+        [nodes] = [it["nodes"] for it in self.control("GET", "/v1/status")["regions"] if it["name"] == region]
+        return 2 * sum(node["state"] == "running" for node in nodes) <= len(nodes)
 
     @contextlib.contextmanager
     def _as_helper(self) -> Iterator[None]:

@@ -3,7 +3,7 @@
 import argparse
 import contextlib
 import functools
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
@@ -12,7 +12,7 @@ from pytest_meridian.binary import BinaryNotFound
 from pytest_meridian.cluster import REGIONS, Cluster
 from pytest_meridian.faults import FaultRunner
 from pytest_meridian.fresh import DEFAULT_ACCOUNT, FIRST_REGION, SECOND_REGION, FreshKms, ResettableCluster, mock_kms
-from pytest_meridian.redirect import cluster_endpoints
+from pytest_meridian.redirect import cluster_endpoints, wrap
 from pytest_meridian.scope import ClusterKind, Scope
 from pytest_meridian.under_faults import SELECTION, UnderFaults
 
@@ -61,6 +61,7 @@ def pytest_configure(config: pytest.Config) -> None:
         patches.setattr(mock_kms, "source", UnderFaults(config))
         config.pluginmanager.register(mock_kms.source)
         return
+    wrap(patches, pytest.FixtureRequest, "getfixturevalue", _get_fixture_value)
     asked = _asked_for(config)
     start = functools.partial(_start, config, regions=asked.get("regions", (FIRST_REGION, SECOND_REGION)))
     has_own_shape = any(asked.get(name) for name in ("regions", "nodes", "witness"))
@@ -197,6 +198,19 @@ def _join(request: pytest.FixtureRequest, needs_cluster: bool = True) -> Scope:
         request.addfinalizer(lambda: chaos.fault_ids and "kms_chaos" not in request.fixturenames and chaos.undo())
     scope.set_environment(monkeypatch)
     return scope
+
+
+def _get_fixture_value(get: Callable[..., Any], request: Any, argname: str) -> Any:
+    """`kms_cluster` runs once for all tests, so nothing else sees that a later one asks for it by name."""
+    value = get(request, argname)
+    if argname != "kms_cluster" or not isinstance(value, Cluster):
+        return value
+    if request.scope != "function" and argname not in request._fixturedef.argnames:
+        why = "so that the tests which use it are led to the cluster"
+        pytest.fail(f"the fixture `{request.fixturename}` must take `kms_cluster` as an argument, {why}.", pytrace=False)
+    if request.scope == "function" and HELD_SCOPE not in request.node.stash:
+        _join(request)
+    return value
 
 
 class _LaterChaos:

@@ -1,5 +1,6 @@
 """Records which default Regions the code of this process has seen, in the environment or through botocore."""
 
+import functools
 import os
 import sys
 import sysconfig
@@ -7,6 +8,7 @@ import traceback
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import boto3
 import pytest
 from botocore.session import Session
 
@@ -22,7 +24,7 @@ BYSTANDERS = ("_pytest", "pytest_meridian", "unittest", "urllib", *SDKS)
 ANY = ""
 #: The place that has first read each Region.
 readers: dict[str, str] = {}
-#: The same without reads through an SDK. Such code may have a setting or a fallback that the variable overrides.
+#: The same without an SDK's own reads. Such code may have a setting or a fallback that the variable overrides.
 variable_readers: dict[str, str] = {}
 
 
@@ -79,6 +81,13 @@ def _read_setting(read: Callable[..., Any], session: Any, logical_name: str, *ar
     return value
 
 
+def _read_session_region(read: Callable[..., Any], session: Any) -> Any:
+    # As in `Session().region_name or "eu-west-1"`.
+    if (value := read(session)) and not session._session.instance_variables().get("region"):
+        _note(value, (), variable_readers)
+    return value
+
+
 def _read_profile(read: Callable[..., Any], session: Any) -> Any:
     profile = read(session)
     if "region" in profile:
@@ -91,3 +100,4 @@ _note_early_imports()
 wrap(pytest.MonkeyPatch(), type(os.environ), "__getitem__", _read_variable)
 wrap(pytest.MonkeyPatch(), Session, "get_config_variable", _read_setting)
 wrap(pytest.MonkeyPatch(), Session, "get_scoped_config", _read_profile)
+boto3.Session.region_name = property(functools.partial(_read_session_region, boto3.Session.region_name.fget))
