@@ -2,15 +2,15 @@
 //! setting from that of the program's own data in the same bucket or table.
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
-use crate::{Call, call::resource_name, services::s3};
+use crate::{Call, call::resource_name, json::JsonExt, services::s3};
 
 /// Enough for the keys of DynamoDB's largest batch of reads.
 const MAX_DIGESTS: usize = 256;
 
-/// One for each name of an object or a parameter, or for each attribute with its value.
+/// One for each name of an object or a parameter, or for each key, and for each attribute with its value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ItemDigests {
     /// Those by which it has selected its data.
@@ -20,29 +20,43 @@ pub struct ItemDigests {
 }
 
 impl Call {
-    /// Returns what a successful request has read and written.
-    pub fn item_digests(&self) -> ItemDigests {
+    /// Returns what the request reads and writes.
+    pub async fn item_digests(&self) -> ItemDigests {
         let object = || vec![digest(s3::object_key(self))];
         let mut digests = ItemDigests::default();
         match (self.service(), self.operation()) {
-            ("s3", "GetObject") => digests.read = object(),
+            ("s3", "GetObject" | "HeadObject") => digests.read = object(),
             ("s3", "PutObject" | "CopyObject" | "CompleteMultipartUpload") => {
                 digests.written = object();
             }
             (service @ ("dynamodb" | "ssm" | "secretsmanager"), operation) => {
                 let input = serde_json::from_slice(&self.body).unwrap_or_default();
-                digests = of_json(service, operation, &input);
+                digests = of_json(service, operation, &input, &self.key_names().await);
             }
             _ => {}
         }
         digests
     }
+
+    /// Returns the key attributes of the table that a write names. Without them, a read of the
+    /// item counts as that of a setting, which can only withhold a proof.
+    async fn key_names(&self) -> Vec<String> {
+        let puts = ["PutItem", "BatchWriteItem", "TransactWriteItems"];
+        if !puts.contains(&self.operation()) {
+            return Vec::new();
+        }
+        let input = json!({ "TableName": self.resource() });
+        let described = self.context.fetch_json("DescribeTable", input).await;
+        let described = described.unwrap_or_default();
+        let keys = described.member("Table").items("KeySchema").iter();
+        keys.map(|it| it.text("AttributeName").to_owned()).collect()
+    }
 }
 
-fn of_json(service: &str, operation: &str, input: &Value) -> ItemDigests {
+fn of_json(service: &str, operation: &str, input: &Value, key_names: &[String]) -> ItemDigests {
     let mut values = Vec::new();
     if service == "dynamodb" {
-        attributes("", input, &mut values);
+        attributes("", input, key_names, &mut values);
     } else if let Some(names) = input.get("Names").or(input.get("SecretIdList")) {
         let names = names.as_array().into_iter().flatten();
         let names = names.filter_map(Value::as_str);
@@ -62,17 +76,31 @@ fn of_json(service: &str, operation: &str, input: &Value) -> ItemDigests {
     ItemDigests { read, written }
 }
 
-fn attributes(name: &str, value: &Value, found: &mut Vec<u64>) {
+fn attributes(name: &str, value: &Value, key_names: &[String], found: &mut Vec<u64>) {
+    // Both halves of a setting's key may occur in other items, so a key has one digest.
+    let key = |is_part: &dyn Fn(&String) -> bool| {
+        let members = value.as_object().into_iter().flatten();
+        let parts = members.filter(|it| is_part(it.0));
+        let parts = parts.filter_map(|(name, it)| Some(digest((name, scalar(it)?))));
+        parts.reduce(|all, it| all ^ it)
+    };
     match (scalar(value), value) {
         (Some(text), _) => found.push(digest((name, text))),
-        (None, Value::Array(all)) => all.iter().for_each(|it| attributes("", it, found)),
+        (None, Value::Array(all)) => {
+            all.iter()
+                .for_each(|it| attributes(name, it, key_names, found));
+        }
+        (None, Value::Object(_)) if matches!(name, "Key" | "Keys") => found.extend(key(&|_| true)),
         (None, Value::Object(all)) => {
+            if name == "Item" {
+                found.extend(key(&|it| key_names.contains(it)));
+            }
             for (name, member) in all {
                 match name.as_str() {
                     "ExpressionAttributeValues" => found.extend(equalities(value)),
                     // No key is nested.
                     "M" | "L" | "ExclusiveStartKey" => {}
-                    _ => attributes(name, member, found),
+                    _ => attributes(name, member, key_names, found),
                 }
             }
         }
@@ -121,7 +149,7 @@ mod tests {
     fn a_write_covers_the_reads_of_its_item_and_no_other() {
         let item = json!({ "id": { "S": "7" }, "tenant": { "S": "acme" } });
         let batch = json!({ "RequestItems": { "t": [{ "PutRequest": { "Item": item } }] } });
-        let written = of_json("dynamodb", "BatchWriteItem", &batch).written;
+        let written = of_json("dynamodb", "BatchWriteItem", &batch, &["id".into()]).written;
         let key = |id| json!({ "id": { "S": id } });
         let query = |condition, id| {
             json!({
@@ -140,7 +168,7 @@ mod tests {
             ("Query", query("id = :v AND begins_with(a, :t)", "7"), false),
             ("BatchGetItem", keys, false),
         ] {
-            let read = of_json("dynamodb", operation, &input).read;
+            let read = of_json("dynamodb", operation, &input, &[]).read;
             assert!(!read.is_empty());
             let is_covered = read.iter().all(|it| written.contains(it));
             assert_eq!(is_covered, is_own, "{input}");
@@ -148,10 +176,25 @@ mod tests {
     }
 
     #[test]
+    fn the_halves_of_a_key_in_two_items_do_not_cover_it() {
+        let key = |pk, sk| json!({ "pk": { "S": pk }, "sk": { "S": sk } });
+        let put = |item| {
+            let names = ["sk".into(), "pk".into()];
+            of_json("dynamodb", "PutItem", &json!({ "Item": item }), &names).written
+        };
+        let written = [put(key("acme", "order")), put(key("order", "meta"))].concat();
+        for (sk, is_own) in [("order", true), ("meta", false)] {
+            let input = json!({ "Key": key("acme", sk) });
+            let read = of_json("dynamodb", "GetItem", &input, &[]).read;
+            assert_eq!(written.contains(&read[0]), is_own);
+        }
+    }
+
+    #[test]
     fn a_statement_reads_or_writes_its_parameters() {
         let [insert, select] = ["INSERT INTO t", "select * from t"].map(|it| {
             let input = json!({ "Statement": it, "Parameters": [{ "S": "7" }] });
-            of_json("dynamodb", "ExecuteStatement", &input)
+            of_json("dynamodb", "ExecuteStatement", &input, &[])
         });
         assert!(insert.read.is_empty() && select.written.is_empty());
         assert!(insert.written == select.read && select.read.len() == 1);
@@ -159,7 +202,7 @@ mod tests {
 
     #[test]
     fn a_parameter_is_the_same_in_each_region() {
-        let of = |name| of_json("ssm", "GetParameters", &json!({ "Names": [name] }));
+        let of = |name| of_json("ssm", "GetParameters", &json!({ "Names": [name] }), &[]);
         assert_eq!(of("a"), of("arn:aws:ssm:eu-west-1:0:parameter/a"));
         assert_ne!(of("a"), of("b"));
     }

@@ -225,12 +225,9 @@ impl GatewayEvidence {
             self.has_unplaced_sts |= is_own;
             return;
         }
-        let new = UserRequest {
+        let mut new = UserRequest {
             source,
-            items: match is_own && request.result == RequestResult::Succeeded {
-                true => self.note_items(&request),
-                false => Vec::new(),
-            },
+            items: Vec::new(),
             at_ms: request.at_ms,
             took_ms: request.took_ms,
             target: request.target.clone(),
@@ -239,6 +236,9 @@ impl GatewayEvidence {
             result: request.result.clone(),
             count: 1,
         };
+        if is_own && (new.has_succeeded() || new.is_miss()) {
+            new.items = self.note_items(&request);
+        }
         if !self.requests.add(request.id, new) {
             self.gap = Some("there were more requests than a drill records".to_owned());
         }

@@ -5,6 +5,7 @@ use kms_failover::outage::{
     is_essential, is_named, loss_at,
 };
 use meridian_local::{key_use::uses_key, recording::SHORT_SESSION_MS};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     evidence::GatewayEvidence,
@@ -14,6 +15,7 @@ use super::{
 use crate::timeline::FaultWindow;
 
 const CHECK_INTERVAL_MS: u64 = 5_000;
+const COMPARED_PROBES: usize = 10;
 
 /// What an outage needs next to outlast the application's caches and its session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -162,6 +164,7 @@ impl<'a> HeldOutage<'a> {
         let evidence = self.evidence;
         let probes = self.commands.probes;
         let calm_ms = evidence.losses.first().map_or(0, |it| it.from_ms);
+        let initializing = self.initializing_jobs(calm_ms);
         let is_in_check = |at_ms| {
             let mut checks = self.commands.checks.iter().chain(&evidence.first_check);
             checks.any(|it| evidence.is_during(it, at_ms))
@@ -173,7 +176,7 @@ impl<'a> HeldOutage<'a> {
             );
             let job = job_of(request);
             let kind = match (request.is_by_service, is_in_check(at_ms)) {
-                _ if request.target.reads_setting() => TrafficKind::Setting,
+                _ if request.target.reads_setting() || request.is_miss() => TrafficKind::Setting,
                 _ if job.is_resource => TrafficKind::Resource,
                 _ if !uses_key(&request.target.operation) => return None,
                 (true, true) => return None,
@@ -186,7 +189,9 @@ impl<'a> HeldOutage<'a> {
             let is_at_start = first_probe.is_none_or(|it| at_ms + 1 < it.start)
                 || restarts.any(|it| (it.from_ms..=it.to_ms).contains(&at_ms));
             // A probe may look for a record before it writes that.
-            let may_be_data = at_ms < calm_ms && first_probe.is_none_or(|it| at_ms + 1 >= it.start);
+            let may_be_data = at_ms < calm_ms
+                && first_probe.is_none_or(|it| at_ms + 1 >= it.start)
+                && !(first_probe.is_some_and(|it| at_ms <= it.end) && initializing.contains(&job));
             let mut items = request.items.clone();
             items.retain(|it| !(may_be_data && evidence.is_own_data(*it)));
             let is_from_lost_region = |it: &u64| evidence.history.is_from(*it, &loss.lost);
@@ -205,11 +210,24 @@ impl<'a> HeldOutage<'a> {
         let own = evidence.requests.of(RequestSource::Application);
         let before = own
             .clone()
-            .filter(|it| it.at_ms < calm_ms && it.has_succeeded());
+            .filter(|it| it.at_ms < calm_ms && (it.has_succeeded() || it.is_miss()));
+        // A survivor that lacks what the lost Region had has not served it.
+        let missed = BTreeSet::from_iter(
+            before
+                .clone()
+                .filter(|it| it.is_miss())
+                .map(|it| &it.target.operation),
+        );
+        let misses = own.clone().filter(|it| {
+            it.is_miss()
+                && loss.contains(it.at_ms)
+                && !loss.lost.contains(&it.target.region)
+                && missed.contains(&it.target.operation)
+        });
         let failed = own.filter(|it| {
             it.has_failed() && loss.contains(it.at_ms) && loss.lost.contains(&it.target.region)
         });
-        let during = failed.chain(
+        let during = failed.chain(misses).chain(
             evidence
                 .outages()
                 .served_in(RequestSource::Application, loss),
@@ -226,6 +244,35 @@ impl<'a> HeldOutage<'a> {
                 words.any(|word| is_named(job.name(), word))
             },
         )
+    }
+
+    /// Returns the jobs that read more of the application's own writes in its first probe than in any
+    /// later one. Among those may be a setting that it has created at its first use.
+    fn initializing_jobs(&self, calm_ms: u64) -> BTreeSet<KeyJob> {
+        let evidence = self.evidence;
+        let counts = |from_ms: u64, to_ms: u64| {
+            let mut counts = BTreeMap::<_, u64>::new();
+            for request in evidence.requests.of(RequestSource::Application) {
+                if (from_ms..=to_ms).contains(&(request.at_ms + 1))
+                    && request.items.iter().all(|it| evidence.is_own_data(*it))
+                {
+                    *counts.entry(job_of(request)).or_default() += request.count;
+                }
+            }
+            counts
+        };
+        let first = evidence.first_probe.clone().unwrap_or_default();
+        let later = self.commands.probes.iter();
+        let later = later.filter(|it| it.from_ms > first.start && it.to_ms < calm_ms);
+        let later = later.take(COMPARED_PROBES);
+        let later =
+            Vec::from_iter(later.map(|it| counts(it.from_ms, it.to_ms + evidence.max_delay_ms)));
+        let mut counts = counts(first.start, first.end);
+        counts.retain(|job, count| {
+            let usual = later.iter().filter_map(|it| it.get(job)).max();
+            usual.is_some_and(|usual| *count > *usual)
+        });
+        counts.into_keys().collect()
     }
 
     fn uses(&self) -> impl Iterator<Item = &'a UserRequest> + use<'a> {
@@ -276,6 +323,7 @@ pub(super) fn job_of(request: &UserRequest) -> KeyJob {
         operation: request.target.operation.clone(),
         key: request.key_name().to_owned(),
         context: request.context.clone(),
-        is_resource: request.target.is_emulated() && is_essential(&request.target),
+        is_resource: request.target.is_emulated() && is_essential(&request.target)
+            || request.is_miss(),
     }
 }

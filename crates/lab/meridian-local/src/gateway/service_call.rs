@@ -70,10 +70,13 @@ impl Gateway {
             return Ok(response);
         };
         if !response.status().is_client_error() && !response.status().is_server_error() {
-            pending.note_data(call.item_digests(), call.copied_to().await);
+            pending.note_data(call.item_digests().await, call.copied_to().await);
             // An object may be of any size, and the recording needs nothing of it.
             pending.respond(http::StatusCode::OK, &[]);
             return Ok(response);
+        }
+        if response.status() == http::StatusCode::NOT_FOUND {
+            pending.note_data(call.item_digests().await, None);
         }
         let (head, body) = response.into_parts();
         let body = body.collect().await.map_err(|_| Disconnected)?.to_bytes();

@@ -171,6 +171,19 @@ impl UserRequest {
         )
     }
 
+    /// Whether it has found that an object, a parameter or a secret does not exist. A program may
+    /// cache that too.
+    pub fn is_miss(&self) -> bool {
+        const CODES: [&str; 4] = [
+            "NoSuchKey",
+            "404",
+            "ParameterNotFound",
+            "ResourceNotFoundException",
+        ];
+        (self.target.reads_setting() || self.target.operation == "HeadObject")
+            && matches!(&self.result, RequestResult::Refused(code) if CODES.iter().any(|it| code.ends_with(it)))
+    }
+
     /// Returns `u64::MAX` while it is pending.
     pub fn end_ms(&self) -> u64 {
         self.took_ms.map_or(u64::MAX, |ms| self.at_ms + ms)

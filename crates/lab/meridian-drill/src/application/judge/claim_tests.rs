@@ -706,6 +706,45 @@ fn the_data_of_the_probes_hides_no_setting_in_the_same_table() {
 }
 
 #[test]
+fn a_setting_that_is_missing_or_created_at_its_first_use_may_be_cached_too() {
+    let missing = || RequestResult::Refused("NoSuchKey".into());
+    for (operation, result, is_created) in [
+        ("s3:GetObject", missing(), false),
+        ("s3:HeadObject", missing(), false),
+        ("s3:GetObject", missing(), true),
+        ("s3:GetObject", RequestResult::Succeeded, true),
+    ] {
+        let mut run = Simulation::run(correct());
+        run.evidence.first_probe = Some(1_000..1_010);
+        let send = |run: &mut Simulation, at_ms, region, item, read: (&str, _), is_written| {
+            let mut write = request("s3:PutObject", region, RequestResult::Succeeded);
+            write.items.written = vec![item];
+            let mut read = request(read.0, region, read.1);
+            read.items.read = vec![item];
+            for sent in [read, write].into_iter().take(1 + usize::from(is_written)) {
+                run.evidence.add(RecordedRequest { at_ms, ..sent });
+            }
+        };
+        let outages = Vec::from_iter(run.faults.iter().map(|it| it.from_ms + 1_000));
+        let found = || ("s3:GetObject", RequestResult::Succeeded);
+        let calm = [1_001, run.samples[1].from_ms].map(|ms| (ms, HOME));
+        for (at_ms, region) in outages.iter().map(|ms| (*ms, SPARE)).chain(calm) {
+            send(&mut run, at_ms, region, at_ms, found(), true);
+        }
+        let serving = |run: &Simulation| state(&run.judge(true, &[]), Claim::Serving);
+        assert_eq!(serving(&run), Shown);
+        send(&mut run, 1_002, HOME, 1, (operation, result), is_created);
+        assert_eq!(serving(&run), NotChecked, "{operation} {is_created}");
+        if !is_created {
+            for at_ms in outages {
+                send(&mut run, at_ms, SPARE, 1, (operation, missing()), false);
+            }
+            assert_eq!(serving(&run), Shown, "{operation}");
+        }
+    }
+}
+
+#[test]
 fn a_doubt_from_one_full_hold_lets_the_next_kind_of_fault_outlast_the_key_cache() {
     use crate::application::hold::{HeldOutage, UserCommands};
     let mut run = Simulation::run(correct());
