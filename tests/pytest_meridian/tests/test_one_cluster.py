@@ -590,6 +590,9 @@ def test_a_cluster_that_is_requested_by_name_gets_the_requests(pytester, aws):
             boto3.client("kms", "us-east-1").list_keys()
             assert len(cluster.calls()) == 1
 
+        def test_mixed(request, kms_fresh):
+            request.getfixturevalue("kms_cluster")
+
         def test_wide(wide):
             pass
 
@@ -600,6 +603,7 @@ def test_a_cluster_that_is_requested_by_name_gets_the_requests(pytester, aws):
     )
     results = failures(pytester)
     assert "as an argument" in results.pop("test_wide") and "allow_unused" in results.pop("test_fallback")
+    assert "a test has one cluster" in results.pop("test_mixed")
     assert list(results.values()) == [None, None] and aws == []
 
 

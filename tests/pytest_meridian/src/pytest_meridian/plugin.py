@@ -127,11 +127,9 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any], request: pytest.Fix
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Iterator[None]:
+def pytest_runtest_call() -> Iterator[None]:
     result = yield
     if Scope.current:
-        # `getfixturevalue` may have added one.
-        _claim(Scope.current, _our_fixtures(item))
         Scope.current.check()
     return result
 
@@ -171,16 +169,12 @@ def _hold_scope(item: pytest.Item) -> Scope:
     return item.stash.setdefault(HELD_SCOPE, contextlib.ExitStack()).enter_context(Scope.hold())
 
 
-def _claim(scope: Scope, fixtures: set[Any]) -> None:
-    for name, kind in CHOOSERS.items():
-        if name in fixtures:
-            scope.claim(kind)
-
-
 def _join(request: pytest.FixtureRequest, needs_cluster: bool = True) -> Scope:
     """Gives the test its cluster, and sets the environment, which another fixture may have changed since."""
     scope, monkeypatch = _hold_scope(request.node), request.getfixturevalue("monkeypatch")
-    _claim(scope, {*_our_fixtures(request.node), request.fixturename})
+    for name, kind in CHOOSERS.items():
+        if name in {*_our_fixtures(request.node), request.fixturename}:
+            scope.claim(kind)
     if scope.kind is None and needs_cluster:
         scope.claim(ClusterKind.SHARED)
     if scope.kind is ClusterKind.FRESH:
@@ -208,8 +202,11 @@ def _get_fixture_value(get: Callable[..., Any], request: Any, argname: str) -> A
     if request.scope != "function" and argname not in request._fixturedef.argnames:
         why = "so that the tests which use it are led to the cluster"
         pytest.fail(f"the fixture `{request.fixturename}` must take `kms_cluster` as an argument, {why}.", pytrace=False)
-    if request.scope == "function" and HELD_SCOPE not in request.node.stash:
-        _join(request)
+    if request.scope == "function":
+        if Scope.current:
+            Scope.current.claim(ClusterKind.SHARED)
+        if HELD_SCOPE not in request.node.stash:
+            _join(request)
     return value
 
 
