@@ -3,14 +3,17 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+use std::{
+    collections::BTreeSet,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash},
+};
 
 use crate::{Call, call::resource_name, json::JsonExt, services::s3};
 
 /// Enough for the keys of DynamoDB's largest batch of reads.
 const MAX_DIGESTS: usize = 256;
 
-/// One for each name of an object or a parameter, or for each key, and for each attribute with its value.
+/// One for each object or parameter, for each key, and for each attribute with its value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ItemDigests {
     /// Those by which it has selected its data.
@@ -31,39 +34,55 @@ impl Call {
             }
             (service @ ("dynamodb" | "ssm" | "secretsmanager"), operation) => {
                 let input = serde_json::from_slice(&self.body).unwrap_or_default();
-                digests = of_json(service, operation, &input, &self.key_names().await);
+                digests = of_json(service, operation, &input, &self.key_schemas(&input).await);
             }
             _ => {}
         }
         digests
     }
 
-    /// Returns the key attributes of the table that a write names. Without them, a read of the
+    /// Returns the key attributes of each table that a write names. Without them, a read of the
     /// item counts as that of a setting, which can only withhold a proof.
-    async fn key_names(&self) -> Vec<String> {
-        let puts = ["PutItem", "BatchWriteItem", "TransactWriteItems"];
-        if !puts.contains(&self.operation()) {
-            return Vec::new();
+    async fn key_schemas(&self, input: &Value) -> Vec<Vec<String>> {
+        let tables = match self.operation() {
+            "PutItem" => BTreeSet::from([input.text("TableName")]),
+            "BatchWriteItem" => {
+                let tables = input.member("RequestItems").as_object();
+                tables.into_iter().flatten().map(|it| &**it.0).collect()
+            }
+            _ => (input.items("TransactItems").iter())
+                .filter_map(|it| it.pointer("/Put/TableName")?.as_str())
+                .collect(),
+        };
+        let mut schemas = Vec::new();
+        for table in tables {
+            let input = json!({ "TableName": resource_name("dynamodb", table) });
+            if let Ok(output) = self.context.fetch_json("DescribeTable", input).await {
+                let keys = output.member("Table").items("KeySchema").iter();
+                schemas.push(keys.map(|it| it.text("AttributeName").into()).collect());
+            }
         }
-        let input = json!({ "TableName": self.resource() });
-        let described = self.context.fetch_json("DescribeTable", input).await;
-        let described = described.unwrap_or_default();
-        let keys = described.member("Table").items("KeySchema").iter();
-        keys.map(|it| it.text("AttributeName").to_owned()).collect()
+        schemas
     }
 }
 
-fn of_json(service: &str, operation: &str, input: &Value, key_names: &[String]) -> ItemDigests {
+fn of_json(service: &str, operation: &str, input: &Value, schemas: &[Vec<String>]) -> ItemDigests {
     let mut values = Vec::new();
     if service == "dynamodb" {
-        attributes("", input, key_names, &mut values);
+        attributes("", input, schemas, &mut values);
     } else if let Some(names) = input.get("Names").or(input.get("SecretIdList")) {
         let names = names.as_array().into_iter().flatten();
         let names = names.filter_map(Value::as_str);
         values.extend(names.map(|it| digest(resource_name(service, it))));
     }
     values.truncate(MAX_DIGESTS);
-    let statement = input.get("Statement").and_then(Value::as_str);
+    // A batch of statements only reads or only writes.
+    let places = [
+        "/Statement",
+        "/Statements/0/Statement",
+        "/TransactStatements/0/Statement",
+    ];
+    let statement = places.iter().find_map(|it| input.pointer(it)?.as_str());
     let verb = statement.and_then(|it| it.split_whitespace().next());
     let is_write = verb.is_some_and(|it| !it.eq_ignore_ascii_case("select"))
         || ["Put", "Update", "Write"]
@@ -76,7 +95,7 @@ fn of_json(service: &str, operation: &str, input: &Value, key_names: &[String]) 
     ItemDigests { read, written }
 }
 
-fn attributes(name: &str, value: &Value, key_names: &[String], found: &mut Vec<u64>) {
+fn attributes(name: &str, value: &Value, schemas: &[Vec<String>], found: &mut Vec<u64>) {
     // Both halves of a setting's key may occur in other items, so a key has one digest.
     let key = |is_part: &dyn Fn(&String) -> bool| {
         let members = value.as_object().into_iter().flatten();
@@ -88,19 +107,20 @@ fn attributes(name: &str, value: &Value, key_names: &[String], found: &mut Vec<u
         (Some(text), _) => found.push(digest((name, text))),
         (None, Value::Array(all)) => {
             all.iter()
-                .for_each(|it| attributes(name, it, key_names, found));
+                .for_each(|it| attributes(name, it, schemas, found));
         }
         (None, Value::Object(_)) if matches!(name, "Key" | "Keys") => found.extend(key(&|_| true)),
         (None, Value::Object(all)) => {
             if name == "Item" {
-                found.extend(key(&|it| key_names.contains(it)));
+                let keys = schemas.iter().map(|names| key(&|it| names.contains(it)));
+                found.extend(keys.flatten());
             }
             for (name, member) in all {
                 match name.as_str() {
                     "ExpressionAttributeValues" => found.extend(equalities(value)),
                     // No key is nested.
                     "M" | "L" | "ExclusiveStartKey" => {}
-                    _ => attributes(name, member, key_names, found),
+                    _ => attributes(name, member, schemas, found),
                 }
             }
         }
@@ -149,7 +169,7 @@ mod tests {
     fn a_write_covers_the_reads_of_its_item_and_no_other() {
         let item = json!({ "id": { "S": "7" }, "tenant": { "S": "acme" } });
         let batch = json!({ "RequestItems": { "t": [{ "PutRequest": { "Item": item } }] } });
-        let written = of_json("dynamodb", "BatchWriteItem", &batch, &["id".into()]).written;
+        let written = of_json("dynamodb", "BatchWriteItem", &batch, &[vec!["id".into()]]).written;
         let key = |id| json!({ "id": { "S": id } });
         let query = |condition, id| {
             json!({
@@ -179,7 +199,7 @@ mod tests {
     fn the_halves_of_a_key_in_two_items_do_not_cover_it() {
         let key = |pk, sk| json!({ "pk": { "S": pk }, "sk": { "S": sk } });
         let put = |item| {
-            let names = ["sk".into(), "pk".into()];
+            let names = [vec!["sk".into(), "pk".into()]];
             of_json("dynamodb", "PutItem", &json!({ "Item": item }), &names).written
         };
         let written = [put(key("acme", "order")), put(key("order", "meta"))].concat();

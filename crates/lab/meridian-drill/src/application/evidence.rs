@@ -195,7 +195,8 @@ impl GatewayEvidence {
 
     /// Notes what a request of the application has written, and returns what else it has read.
     fn note_items(&mut self, request: &RecordedRequest) -> Vec<u64> {
-        let (mut read, mut written) = (request.items.read.clone(), request.items.written.clone());
+        let mut read = request.items.read.clone();
+        let mut written = request.items.written.clone();
         // Anyone can encrypt under a public key, unseen.
         let is_symmetric = |name: &str| name == "SYMMETRIC_DEFAULT";
         for used in &request.uses {
@@ -210,7 +211,8 @@ impl GatewayEvidence {
         let room = MAX_WRITTEN.saturating_sub(self.written.len());
         self.written
             .extend(written.into_iter().take(room).map(|it| (it, request.at_ms)));
-        if self.first_probe.is_none() {
+        let first_probe = self.first_probe.as_ref();
+        if first_probe.is_none_or(|it| request.at_ms <= it.end) {
             self.first_reads.extend(&read);
         }
         // Requests without items share their entries in the log.

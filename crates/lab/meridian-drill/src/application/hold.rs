@@ -1,11 +1,9 @@
 //! Decides whether an outage has outlasted the application's caches and sessions. Pure.
 
-use kms_failover::outage::{
-    CacheState, KeyJob, KeyTraffic, RegionLoss, RequestSource, TrafficKind, UserRequest,
-    is_essential, is_named, loss_at,
-};
+mod traffic;
+
+use kms_failover::outage::{CacheState, KeyJob, RegionLoss, RequestSource, UserRequest, loss_at};
 use meridian_local::{key_use::uses_key, recording::SHORT_SESSION_MS};
-use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     evidence::GatewayEvidence,
@@ -13,9 +11,9 @@ use super::{
     recovery::Sample,
 };
 use crate::timeline::FaultWindow;
+pub(super) use traffic::job_of;
 
 const CHECK_INTERVAL_MS: u64 = 5_000;
-const COMPARED_PROBES: usize = 10;
 
 /// What an outage needs next to outlast the application's caches and its session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,11 +101,29 @@ impl<'a> HeldOutage<'a> {
         self.caches() != CacheState::Outlasted
     }
 
-    /// Whether the check should run again, because only it may repeat a read whose cache has expired.
+    /// Whether the check should run again, because only it may repeat a cached read.
     pub(super) fn is_check_due(&self, now_ms: u64) -> bool {
+        let evidence = self.evidence;
+        let is_for_check = |job: KeyJob| {
+            let calm_ms = evidence.losses.first().map_or(0, |it| it.from_ms);
+            let own = evidence.requests.of(RequestSource::Application);
+            let mut same = own.filter(|it| it.at_ms < calm_ms && job_of(it) == job);
+            same.all(|it| self.is_in_check(it.at_ms))
+        };
         let last = self.commands.checks.last();
         last.is_some_and(|it| it.to_ms + CHECK_INTERVAL_MS <= now_ms)
-            && matches!(self.best_states().last(), Some(CacheState::ReadOnce(_)))
+            && match self.best_states().last() {
+                Some(CacheState::ReadOnce(_)) => true,
+                // A refill during a check would not show that the probes are served.
+                Some(CacheState::Unrepeated(job)) => is_for_check(job),
+                _ => false,
+            }
+    }
+
+    fn is_in_check(&self, at_ms: u64) -> bool {
+        let evidence = self.evidence;
+        let mut checks = self.commands.checks.iter().chain(&evidence.first_check);
+        checks.any(|it| evidence.is_during(it, at_ms))
     }
 
     /// Whether the present outage may show more about its caches by lasting up to `limit_ms`.
@@ -160,121 +176,6 @@ impl<'a> HeldOutage<'a> {
         fault.map(|it| &it.what)
     }
 
-    fn caches_in(&self, loss: &RegionLoss) -> CacheState {
-        let evidence = self.evidence;
-        let probes = self.commands.probes;
-        let calm_ms = evidence.losses.first().map_or(0, |it| it.from_ms);
-        let initializing = self.initializing_jobs(calm_ms);
-        let is_in_check = |at_ms| {
-            let mut checks = self.commands.checks.iter().chain(&evidence.first_check);
-            checks.any(|it| evidence.is_during(it, at_ms))
-        };
-        let traffic = |request: &'a UserRequest| {
-            let at_ms = request.at_ms;
-            let probe = probes.get(
-                probes.partition_point(|it| it.to_ms.saturating_add(evidence.max_delay_ms) < at_ms),
-            );
-            let job = job_of(request);
-            let kind = match (request.is_by_service, is_in_check(at_ms)) {
-                _ if request.target.reads_setting() || request.is_miss() => TrafficKind::Setting,
-                _ if job.is_resource => TrafficKind::Resource,
-                _ if !uses_key(&request.target.operation) => return None,
-                (true, true) => return None,
-                (true, false) => TrafficKind::ByService,
-                (false, true) => TrafficKind::ForCheck,
-                (false, false) => TrafficKind::Own,
-            };
-            let mut restarts = self.commands.restarts.iter();
-            let first_probe = evidence.first_probe.as_ref();
-            let is_at_start = first_probe.is_none_or(|it| at_ms + 1 < it.start)
-                || restarts.any(|it| (it.from_ms..=it.to_ms).contains(&at_ms));
-            // A probe may look for a record before it writes that.
-            let may_be_data = at_ms < calm_ms
-                && first_probe.is_none_or(|it| at_ms + 1 >= it.start)
-                && !(first_probe.is_some_and(|it| at_ms <= it.end) && initializing.contains(&job));
-            let mut items = request.items.clone();
-            items.retain(|it| !(may_be_data && evidence.is_own_data(*it)));
-            let is_from_lost_region = |it: &u64| evidence.history.is_from(*it, &loss.lost);
-            Some(KeyTraffic {
-                kind,
-                may_be_copy: !job.is_resource && !items.iter().any(is_from_lost_region),
-                job,
-                items,
-                purpose: request.purpose(),
-                is_to_lost_region: loss.lost.contains(&request.target.region),
-                is_in_probe: probes.is_empty() || probe.is_some_and(|it| it.from_ms <= at_ms + 1),
-                is_at_start,
-                count: request.count,
-            })
-        };
-        let own = evidence.requests.of(RequestSource::Application);
-        let before = own
-            .clone()
-            .filter(|it| it.at_ms < calm_ms && (it.has_succeeded() || it.is_miss()));
-        // A survivor that lacks what the lost Region had has not served it.
-        let missed = BTreeSet::from_iter(
-            before
-                .clone()
-                .filter(|it| it.is_miss())
-                .map(|it| &it.target.operation),
-        );
-        let misses = own.clone().filter(|it| {
-            it.is_miss()
-                && loss.contains(it.at_ms)
-                && !loss.lost.contains(&it.target.region)
-                && missed.contains(&it.target.operation)
-        });
-        let failed = own.filter(|it| {
-            it.has_failed() && loss.contains(it.at_ms) && loss.lost.contains(&it.target.region)
-        });
-        let during = failed.chain(misses).chain(
-            evidence
-                .outages()
-                .served_in(RequestSource::Application, loss),
-        );
-        let probes = probes
-            .iter()
-            .filter(|it| it.error.is_none() && loss.contains(it.to_ms) && !is_in_check(it.to_ms));
-        CacheState::of(
-            &Vec::from_iter(before.filter_map(traffic)),
-            &Vec::from_iter(during.filter_map(traffic)),
-            probes.count() as u64,
-            |job| {
-                let mut words = self.commands.read_once.iter();
-                words.any(|word| is_named(job.name(), word))
-            },
-        )
-    }
-
-    /// Returns the jobs that read more of the application's own writes in its first probe than in any
-    /// later one. Among those may be a setting that it has created at its first use.
-    fn initializing_jobs(&self, calm_ms: u64) -> BTreeSet<KeyJob> {
-        let evidence = self.evidence;
-        let counts = |from_ms: u64, to_ms: u64| {
-            let mut counts = BTreeMap::<_, u64>::new();
-            for request in evidence.requests.of(RequestSource::Application) {
-                if (from_ms..=to_ms).contains(&(request.at_ms + 1))
-                    && request.items.iter().all(|it| evidence.is_own_data(*it))
-                {
-                    *counts.entry(job_of(request)).or_default() += request.count;
-                }
-            }
-            counts
-        };
-        let first = evidence.first_probe.clone().unwrap_or_default();
-        let later = self.commands.probes.iter();
-        let later = later.filter(|it| it.from_ms > first.start && it.to_ms < calm_ms);
-        let later = later.take(COMPARED_PROBES);
-        let later =
-            Vec::from_iter(later.map(|it| counts(it.from_ms, it.to_ms + evidence.max_delay_ms)));
-        let mut counts = counts(first.start, first.end);
-        counts.retain(|job, count| {
-            let usual = later.iter().filter_map(|it| it.get(job)).max();
-            usual.is_some_and(|usual| *count > *usual)
-        });
-        counts.into_keys().collect()
-    }
-
     fn uses(&self) -> impl Iterator<Item = &'a UserRequest> + use<'a> {
         let own = self.evidence.requests.of(RequestSource::Application);
         own.filter(|it| uses_key(&it.target.operation))
@@ -315,15 +216,5 @@ impl<'a> HeldOutage<'a> {
                 .outages()
                 .served_in(RequestSource::Application, it)
         })
-    }
-}
-
-pub(super) fn job_of(request: &UserRequest) -> KeyJob {
-    KeyJob {
-        operation: request.target.operation.clone(),
-        key: request.key_name().to_owned(),
-        context: request.context.clone(),
-        is_resource: request.target.is_emulated() && is_essential(&request.target)
-            || request.is_miss(),
     }
 }

@@ -117,7 +117,8 @@ impl Context<'_> {
     /// Keeps a Region away until the application has had to use another.
     async fn hold_outage(&mut self) -> Result<(), Error> {
         let is_needed = |context: &Self| {
-            let (windows, rto) = (context.faults.windows(), context.targets.app_rto);
+            let windows = context.faults.windows();
+            let rto = context.targets.app_rto;
             let application = context.application.as_ref();
             application.is_some_and(|it| it.hold_step(windows, rto) != HoldStep::End)
         };

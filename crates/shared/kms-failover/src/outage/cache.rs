@@ -203,7 +203,7 @@ fn unrepeated_items<'a>(
         let wanted = traffic.iter().filter(|it| it.is_to_lost_region == is_lost);
         BTreeMap::from_iter(wanted.flat_map(|it| it.items.iter().map(move |item| (item, it))))
     };
-    let (mut open, routine) = (items(before, true), items(before, false));
+    let [mut open, routine] = [true, false].map(|is_lost| items(before, is_lost));
     let mut served = items(during, false);
     served.retain(|item, _| open.remove(item).is_none() && !routine.contains_key(item));
     open.retain(|item, old| {

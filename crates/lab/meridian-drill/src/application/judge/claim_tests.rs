@@ -23,6 +23,8 @@ use crate::application::{
 
 const RTO_MS: u64 = 10_000;
 const OLD: u64 = 0;
+/// Above the fingerprints of all ciphertexts.
+const FIRST_ITEM: u64 = 1 << 40;
 const OTHER_KEY: &str = "5678abcd-12ab-44cd-96ef-1234567890ab";
 
 /// How it does one kind of job.
@@ -695,8 +697,8 @@ fn the_data_of_the_probes_hides_no_setting_in_the_same_table() {
         for (operation, region, at_ms, item) in sent {
             let mut sent = request(operation, region, RequestResult::Succeeded);
             match operation.ends_with("GetItem") {
-                true => sent.items.read = vec![item],
-                false => sent.items.written = vec![item],
+                true => sent.items.read = vec![FIRST_ITEM + item],
+                false => sent.items.written = vec![FIRST_ITEM + item],
             }
             run.evidence.add(RecordedRequest { at_ms, ..sent });
         }
@@ -708,19 +710,20 @@ fn the_data_of_the_probes_hides_no_setting_in_the_same_table() {
 #[test]
 fn a_setting_that_is_missing_or_created_at_its_first_use_may_be_cached_too() {
     let missing = || RequestResult::Refused("NoSuchKey".into());
-    for (operation, result, is_created) in [
-        ("s3:GetObject", missing(), false),
-        ("s3:HeadObject", missing(), false),
-        ("s3:GetObject", missing(), true),
-        ("s3:GetObject", RequestResult::Succeeded, true),
+    for (operation, result, is_created, probes_write) in [
+        ("s3:GetObject", missing(), false, true),
+        ("s3:HeadObject", missing(), false, true),
+        ("s3:GetObject", missing(), true, true),
+        ("s3:GetObject", missing(), true, false),
+        ("s3:GetObject", RequestResult::Succeeded, true, true),
     ] {
         let mut run = Simulation::run(correct());
         run.evidence.first_probe = Some(1_000..1_010);
-        let send = |run: &mut Simulation, at_ms, region, item, read: (&str, _), is_written| {
+        let send = |run: &mut Simulation, at_ms, region, item: u64, read: (&str, _), is_written| {
             let mut write = request("s3:PutObject", region, RequestResult::Succeeded);
-            write.items.written = vec![item];
+            write.items.written = vec![FIRST_ITEM + item];
             let mut read = request(read.0, region, read.1);
-            read.items.read = vec![item];
+            read.items.read = vec![FIRST_ITEM + item];
             for sent in [read, write].into_iter().take(1 + usize::from(is_written)) {
                 run.evidence.add(RecordedRequest { at_ms, ..sent });
             }
@@ -729,7 +732,8 @@ fn a_setting_that_is_missing_or_created_at_its_first_use_may_be_cached_too() {
         let found = || ("s3:GetObject", RequestResult::Succeeded);
         let calm = [1_001, run.samples[1].from_ms].map(|ms| (ms, HOME));
         for (at_ms, region) in outages.iter().map(|ms| (*ms, SPARE)).chain(calm) {
-            send(&mut run, at_ms, region, at_ms, found(), true);
+            let item = if probes_write { at_ms } else { 0 };
+            send(&mut run, at_ms, region, item, found(), probes_write);
         }
         let serving = |run: &Simulation| state(&run.judge(true, &[]), Claim::Serving);
         assert_eq!(serving(&run), Shown);
