@@ -130,7 +130,12 @@ def test_the_drill_finds_that_and_names_the_cause(binary, tmp_path_factory, kind
         claim, cause = DEFECTS[kind]
         assert claims[claim]["state"] == "refuted"
         # A service that lacks its setting exits.
-        assert {cause} <= {it["cause"] for it in findings} <= {cause, "crash"}
+        others = {"crash"}
+        if kind == "stored-setting-region-at-start":
+            # Its reads fail over until the setting expires, and none does during the check.
+            others = {"service-dependency"}
+            assert findings[0]["detail"].startswith(("s3:GetObject", "dynamodb:GetItem"))
+        assert {cause} <= {it["cause"] for it in findings} <= {cause, *others}
         if cause == "service-dependency":
             [detail, *_] = [it["detail"] for it in findings if it["cause"] == cause]
             assert detail.partition(":")[0] in report["application"]["services"] and f" in {HOME}" in detail

@@ -125,11 +125,13 @@ pub fn diagnose<'a>(
     if !findings.is_empty() {
         return findings;
     }
-    let worst = in_lost.into_values().flatten().max_by_key(|it| {
+    let worst = in_lost.values().flatten().max_by_key(|it| {
         (
             is_essential(&it.target),
             !served.contains(it.purpose()),
             it.target.service != "kms",
+            // The first failure may be of a job that has failed over at once.
+            in_lost.get(it.purpose()).map(Vec::len),
             std::cmp::Reverse(it.at_ms),
         )
     });
