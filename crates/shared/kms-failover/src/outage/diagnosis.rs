@@ -129,9 +129,8 @@ pub fn diagnose<'a>(
         (
             is_essential(&it.target),
             !served.contains(it.purpose()),
-            it.target.service != "kms",
-            // The first failure may be of a job that has failed over at once.
-            in_lost.get(it.purpose()).map(Vec::len),
+            // Another service comes before KMS. Its first failure may have failed over at once.
+            (it.target.service != "kms").then(|| in_lost.get(it.purpose()).map(Vec::len)),
             std::cmp::Reverse(it.at_ms),
         )
     });
