@@ -197,7 +197,8 @@ def _join(request: pytest.FixtureRequest, needs_cluster: bool = True) -> Scope:
 def _get_fixture_value(get: Callable[..., Any], request: Any, argname: str) -> Any:
     """`kms_cluster` runs once for all tests, so nothing else sees that a later one asks for it by name."""
     value = get(request, argname)
-    if argname != "kms_cluster" or not isinstance(value, Cluster):
+    # A project may have a fixture of its own under this name.
+    if argname != "kms_cluster" or value is not request.config.stash.get(SHARED_CLUSTER, object()):
         return value
     if request.scope != "function" and argname not in request._fixturedef.argnames:
         why = "so that the tests which use it are led to the cluster"
