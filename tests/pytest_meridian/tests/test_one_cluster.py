@@ -1,6 +1,7 @@
 """A test has one cluster, and none of its requests goes elsewhere."""
 
 import ast
+import itertools
 import os
 import pathlib
 import socketserver
@@ -580,10 +581,6 @@ def test_a_cluster_that_is_requested_by_name_gets_the_requests(pytester, aws):
         """
         import boto3, pytest
 
-        @pytest.fixture(scope="module")
-        def wide(request):
-            return request.getfixturevalue("kms_cluster")
-
         @pytest.mark.parametrize("turn", range(2))
         def test_by_name(request, turn):
             cluster = request.getfixturevalue("kms_cluster")
@@ -593,18 +590,86 @@ def test_a_cluster_that_is_requested_by_name_gets_the_requests(pytester, aws):
         def test_mixed(request, kms_fresh):
             request.getfixturevalue("kms_cluster")
 
-        def test_wide(wide):
-            pass
-
         def test_fallback(kms_chaos):
             kms_chaos.kill("ap-southeast-2")
             boto3.client("kms", boto3.Session().region_name or "ap-southeast-2").list_keys()
         """
     )
     results = failures(pytester)
-    assert "as an argument" in results.pop("test_wide") and "allow_unused" in results.pop("test_fallback")
+    assert "allow_unused" in results.pop("test_fallback")
     assert "a test has one cluster" in results.pop("test_mixed")
     assert list(results.values()) == [None, None] and aws == []
+
+
+def test_every_chain_of_fixtures_to_the_shared_cluster_leads_its_tests(pytester, aws):
+    """Each link is an argument, or a request by name. The second test of a module gets cached fixtures."""
+
+    def link(name, needed, is_by_name, body):
+        request = f'request.getfixturevalue("{needed}")' if is_by_name else "pass"
+        return f"def {name}(request{'' if is_by_name else ', ' + needed}):\n    {request}\n    {body}\n"
+
+    call = 'boto3.client("kms", "us-east-1").list_keys()'
+    wide = '@pytest.fixture(scope="module")\n'
+    chains = list(itertools.product([False, True], repeat=3))
+    for number, (first, second, third) in enumerate(chains):
+        source = "import boto3, pytest\n"
+        source += wide + link("inner", "kms_cluster", first, f"{call}; yield; {call}")
+        source += wide + link("outer", "inner", second, f"{call}; return lambda: request.addfinalizer(lambda: {call})")
+        for turn in range(2):
+            source += link(f"test_{number}_{turn}", "outer", third, f'{call}; request.getfixturevalue("outer")()')
+        # The fixtures end during a test that does not use Meridian.
+        source += f"def test_{number}_other(): pass\n"
+        pytester.makepyfile(**{f"test_{number}": source})
+    results = failures(pytester)
+    assert aws == [] and list(results.values()) == [None] * 3 * len(chains), results
+
+
+def test_a_fixture_leads_its_tests_only_while_it_uses_the_shared_cluster(pytester, aws):
+    pytester.makepyfile(
+        """
+        import boto3, os, pytest
+
+        @pytest.fixture(scope="module", params=["kms_cluster", "tmp_path_factory"])
+        def backend(request):
+            request.getfixturevalue(request.param)
+            return request.param
+
+        @pytest.mark.parametrize("turn", range(2))
+        def test_backend(backend, turn):
+            assert ("AWS_ENDPOINT_URL_STS" in os.environ) == (backend == "kms_cluster")
+
+        @pytest.fixture(scope="module")
+        def later(request):
+            yield lambda: request.getfixturevalue("kms_cluster")
+            boto3.client("kms", "us-east-1").list_keys()
+
+        def test_before(later):
+            pass
+
+        def test_later(later):
+            later()
+            boto3.client("kms", "us-east-1").list_keys()
+
+        @pytest.fixture(scope="class")
+        def outage(kms_cluster):
+            chaos = kms_cluster.chaos
+            chaos.fail_calls(error="NotFoundException")
+            yield
+            chaos.undo()
+
+        class TestOutage:
+            @pytest.mark.parametrize("turn", range(2))
+            def test_outage(self, request, turn):
+                request.getfixturevalue("outage")
+                with pytest.raises(Exception, match="NotFound"):
+                    boto3.client("kms", "us-east-1").list_keys()
+
+        def test_other():
+            pass
+        """
+    )
+    results = failures(pytester)
+    assert aws == [] and list(results.values()) == [None] * 9, results
 
 
 def test_a_failover_from_the_tests_own_default_passes(pytester, aws):

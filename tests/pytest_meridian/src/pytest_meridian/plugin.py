@@ -15,6 +15,7 @@ from pytest_meridian.fresh import DEFAULT_ACCOUNT, FIRST_REGION, SECOND_REGION, 
 from pytest_meridian.redirect import cluster_endpoints, wrap
 from pytest_meridian.scope import ClusterKind, Scope
 from pytest_meridian.under_faults import SELECTION, UnderFaults
+from pytest_meridian.wide_fixtures import WideFixtures
 
 SWITCHES = {
     "drop-in": "accept any credentials, as emulators do, and reset the emulator with the cluster",
@@ -24,7 +25,7 @@ SWITCHES = {
 CHOOSERS = {"kms_fresh": ClusterKind.FRESH, "kms_cluster": ClusterKind.SHARED, "kms_new_cluster": ClusterKind.OWN}
 FIXTURES = {*CHOOSERS, "kms_client", "kms_chaos", "kms_env"}
 HELD_SCOPE = pytest.StashKey[contextlib.ExitStack]()
-SHARED_CLUSTER = pytest.StashKey[Cluster]()
+WIDE_FIXTURES = pytest.StashKey[WideFixtures]()
 
 
 def pytest_addoption(parser):
@@ -57,11 +58,13 @@ def pytest_configure(config: pytest.Config) -> None:
     config.add_cleanup(patches.undo)
     account = config.getoption("--meridian-account") or config.getini("meridian_account")
     patches.setattr(mock_kms, "account", account or DEFAULT_ACCOUNT)
+    wide = config.stash[WIDE_FIXTURES] = WideFixtures()
     if config.getoption(SELECTION):
         patches.setattr(mock_kms, "source", UnderFaults(config))
         config.pluginmanager.register(mock_kms.source)
         return
-    wrap(patches, pytest.FixtureRequest, "getfixturevalue", _get_fixture_value)
+    wrap(patches, pytest.FixtureRequest, "_get_active_fixturedef", functools.partial(_get_fixture, wide))
+    wrap(patches, pytest.FixtureDef, "finish", wide.finish)
     asked = _asked_for(config)
     start = functools.partial(_start, config, regions=asked.get("regions", (FIRST_REGION, SECOND_REGION)))
     has_own_shape = any(asked.get(name) for name in ("regions", "nodes", "witness"))
@@ -91,39 +94,17 @@ def pytest_runtest_setup(item: pytest.Item) -> Iterator[None]:
     if names := _our_fixtures(item):
         scope = _hold_scope(item)
         if "kms_cluster" in names and not scope.clusters:
-            scope.lead_to(item.config.stash.get(SHARED_CLUSTER, None))
+            scope.lead_to(item.config.stash[WIDE_FIXTURES].shared_cluster)
     return (yield)
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest) -> Iterator[None]:
-    """A fixture that outlasts the test ends during another one, but must not reach AWS then either."""
-    scope = Scope.current
     # `meridian test` leads the whole process to its cluster.
-    if fixturedef.scope == "function" or not scope or request.config.getoption(SELECTION):
+    if fixturedef.scope == "function" or request.config.getoption(SELECTION):
         return (yield)
-    teardown = contextlib.ExitStack()
-    fixturedef.addfinalizer(teardown.close)
-    earlier_faults = [(cluster, fault) for cluster in scope.clusters for fault in cluster.unchecked_faults]
-    with scope.lead_children():
-        result = yield
-    destination = scope.redirection.destination
-    if isinstance(destination, Cluster):
-        # Any test that uses the fixture may be the one that matches its faults.
-        faults = [fault for fault in destination.unchecked_faults if (destination, fault) not in earlier_faults]
-        destination.unchecked_faults[:] = [fault for fault in destination.unchecked_faults if fault not in faults]
-        teardown.callback(_check_faults, destination, faults)
-
-    def lead_back() -> None:
-        scope = teardown.enter_context(Scope.hold())
-        # The other clusters end with their test, or with their block.
-        if destination and destination is request.config.stash.get(SHARED_CLUSTER, None):
-            teardown.callback(scope.lead_to, scope.redirection.destination)
-            scope.lead_to(destination)
-        teardown.enter_context(scope.lead_children())
-
-    fixturedef.addfinalizer(lead_back)
-    return result
+    with request.config.stash[WIDE_FIXTURES].set_up(fixturedef, request):
+        return (yield)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -153,11 +134,6 @@ def pytest_runtest_teardown(item: pytest.Item) -> Iterator[None]:
     return result
 
 
-def _check_faults(cluster: Cluster, fault_ids: list[int]) -> None:
-    if problems := cluster.chaos.unmatched(fault_ids):
-        pytest.fail("\n".join(problems), pytrace=False)
-
-
 def _our_fixtures(item: pytest.Item) -> set[str]:
     """A project may have a fixture of its own under one of our names."""
     definitions = getattr(getattr(item, "_request", None), "_arg2fixturedefs", {})
@@ -184,31 +160,38 @@ def _join(request: pytest.FixtureRequest, needs_cluster: bool = True) -> Scope:
             request.addfinalizer(lambda: kms.chaos.fault_ids and kms.chaos.undo())
         return scope
     if scope.kind is ClusterKind.SHARED and not scope.clusters:
-        cluster = request.getfixturevalue("kms_cluster")
+        _share(scope, request, request.getfixturevalue("kms_cluster"))
+    scope.set_environment(monkeypatch)
+    return scope
+
+
+def _share(scope: Scope, request: pytest.FixtureRequest, cluster: Cluster) -> None:
+    if not scope.clusters:
         cluster.control("DELETE", "/v1/calls")
         chaos = cluster.renew_chaos()
         scope.add(cluster)
         # Otherwise that fixture does it, before the test's earlier fixtures clean up.
         request.addfinalizer(lambda: chaos.fault_ids and "kms_chaos" not in request.fixturenames and chaos.undo())
-    scope.set_environment(monkeypatch)
-    return scope
 
 
-def _get_fixture_value(get: Callable[..., Any], request: Any, argname: str) -> Any:
-    """`kms_cluster` runs once for all tests, so nothing else sees that a later one asks for it by name."""
-    value = get(request, argname)
-    # A project may have a fixture of its own under this name.
-    if argname != "kms_cluster" or value is not request.config.stash.get(SHARED_CLUSTER, object()):
-        return value
-    if request.scope != "function" and argname not in request._fixturedef.argnames:
-        why = "so that the tests which use it are led to the cluster"
-        pytest.fail(f"the fixture `{request.fixturename}` must take `kms_cluster` as an argument, {why}.", pytrace=False)
-    if request.scope == "function":
-        if Scope.current:
-            Scope.current.claim(ClusterKind.SHARED)
-        if HELD_SCOPE not in request.node.stash:
-            _join(request)
-    return value
+def _get_fixture(wide: WideFixtures, get: Callable[..., Any], request: Any, argname: str) -> Any:
+    """Leads a test to the shared cluster if any chain of fixtures ends there, also through `getfixturevalue`."""
+    fixture = get(request, argname)
+    if not (wide.shared_cluster and wide.uses_cluster(fixture)):
+        return fixture
+    wide.users.add(request)
+    # A factory keeps the request of an earlier test.
+    item = next(reversed(request.session._setupstate.stack), None)
+    if not hasattr(item, "_request"):
+        if not Scope.current:
+            pytest.fail(f"`{argname}` uses Meridian, so it must be requested before the teardown.", pytrace=False)
+    elif "kms_cluster" not in _our_fixtures(item):
+        scope = _hold_scope(item)
+        scope.claim(ClusterKind.SHARED)
+        if not scope.clusters:
+            _share(scope, item._request, wide.shared_cluster)
+            scope.set_environment(item._request.getfixturevalue("monkeypatch"))
+    return fixture
 
 
 class _LaterChaos:
@@ -259,10 +242,12 @@ def _kms_scope(request: pytest.FixtureRequest) -> None:
 
 
 @pytest.fixture(scope="session")
-def kms_cluster(pytestconfig):
+def kms_cluster(request, pytestconfig):
     """The shared cluster of this test run: real Regions on free ports, gone at the end of the run."""
     with contextlib.closing(_start(pytestconfig)) as cluster:
-        pytestconfig.stash[SHARED_CLUSTER] = cluster
+        wide = pytestconfig.stash[WIDE_FIXTURES]
+        wide.shared_cluster = cluster
+        wide.users.add(request)
         if Scope.current and not Scope.current.clusters:
             Scope.current.lead_to(cluster)
         yield cluster
