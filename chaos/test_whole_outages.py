@@ -31,6 +31,7 @@ DEFECTS = {
     "hidden-by-health-check": ("serving", "partial-failover"),
     "setting-region-at-start": ("serving", "service-dependency"),
     "stored-setting-region-at-start": ("serving", "partial-failover"),
+    "second-data-key-region-at-start": ("serving", "partial-failover"),
     "renewal-at-home": ("permissions", "sts-dependency"),
     "stale-alias": ("return", "alias"),
     "legacy": ("earlier-data", "single-region-key"),
@@ -157,12 +158,13 @@ def test_a_cache_that_outlasts_the_hold_needs_a_longer_one(binary, tmp_path_fact
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("kind", ["table", "setting-region-at-start", "stored-setting-region-at-start"])
+@pytest.mark.parametrize("kind", ["table", *(it for it in WEAK if it.endswith("-region-at-start"))])
 def test_a_setting_that_is_not_read_again_during_the_hold_shows_no_serving(binary, tmp_path_factory, kind):
     def case():
         report, claims = run_drill(tmp_path_factory.mktemp(kind), kind, "--hold", "10s", CACHE_S="0")
         drills.require_outcome(report, "inconclusive")
         name = {"bucket": HOME, "table": TABLE}[draw(SEEDS[kind]).store] if kind.startswith("stored") else NAME
+        name = "GenerateDataKey" if kind.startswith("second") else name
         assert claims["serving"]["evidence"].endswith(f"--read-once {name}")
 
     until_judged(case)

@@ -47,6 +47,7 @@ AT_START: dict[str, list[Any]] = {
 }
 NO_CACHE: dict[str, list[Any]] = {"cache_s": [0]}
 STORED_SETTING: dict[str, list[Any]] = {"store": ["bucket", "table"], "setting": ["stored"], **NO_CACHE}
+SECOND_KEY: dict[str, list[Any]] = {"setting": ["data-key"], **NO_CACHE}
 LIBRARIES: dict[str, dict[str, list[Any]]] = {
     "hierarchical": {"store": ["files"], "cache_s": [14]},
     "keyring": {"store": ["files"], **NO_CACHE},
@@ -62,6 +63,7 @@ CORRECT: dict[str, dict[str, list[Any]]] = {
     "table": {"store": ["table"], "setting": ["parameter"]},
     "cache": {"cache_s": [14]},
     "stored-setting": STORED_SETTING | {"setting_cache_s": [14], "refresh": ["failover"]},
+    "second-data-key": SECOND_KEY | {"setting_cache_s": [14], "refresh": ["failover"]},
     "session": {"session": ["renewed"]},
     "health-check": {"cache_s": [14], "health_check": ["until-success"]},
     **LIBRARIES,
@@ -78,6 +80,7 @@ WEAK: dict[str, dict[str, list[Any]]] = {
     "hidden-by-health-check": AT_START | {"cache_s": [40], "health_check": ["each-region", "until-success"]},
     "setting-region-at-start": {"setting": ["parameter", "secret"], "setting_cache_s": [40], **NO_CACHE},
     "stored-setting-region-at-start": STORED_SETTING | {"setting_cache_s": [40]},
+    "second-data-key-region-at-start": SECOND_KEY | {"setting_cache_s": [40]},
     "renewal-at-home": {"session": ["renewed-at-home"]},
     "stale-alias": {"keys": ["stale-alias"]},
     "legacy": {"keys": ["legacy"]},
@@ -326,6 +329,8 @@ class Service:
             self.client("ssm", region).get_parameter(Name=NAME)
         elif self.design.setting == "stored":
             self.get(region, NAME)
+        elif self.design.setting == "data-key":
+            self.client("kms", region).generate_data_key(KeyId=ALIAS, NumberOfBytes=32)
         else:
             self.client("secretsmanager", region).get_secret_value(SecretId=NAME)
         self.setting_read = region, time.monotonic()

@@ -10,8 +10,8 @@ use std::{
 
 use crate::{Call, call::resource_name, json::JsonExt, services::s3};
 
-/// Enough for the keys of DynamoDB's largest batch of reads.
-const MAX_DIGESTS: usize = 256;
+/// A read of what a request has written beyond these counts as that of a setting.
+const MAX_WRITTEN: usize = 256;
 
 /// One for each object or parameter, for each key, and for each attribute with its value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,7 +75,6 @@ fn of_json(service: &str, operation: &str, input: &Value, schemas: &[Vec<String>
         let names = names.filter_map(Value::as_str);
         values.extend(names.map(|it| digest(resource_name(service, it))));
     }
-    values.truncate(MAX_DIGESTS);
     // A batch of statements only reads or only writes.
     let places = [
         "/Statement",
@@ -89,7 +88,7 @@ fn of_json(service: &str, operation: &str, input: &Value, schemas: &[Vec<String>
             .iter()
             .any(|it| operation.contains(it));
     let (read, written) = match is_write {
-        true => (Vec::new(), values),
+        true => (Vec::new(), values.into_iter().take(MAX_WRITTEN).collect()),
         false => (values, Vec::new()),
     };
     ItemDigests { read, written }
@@ -218,6 +217,14 @@ mod tests {
         });
         assert!(insert.read.is_empty() && select.written.is_empty());
         assert!(insert.written == select.read && select.read.len() == 1);
+    }
+
+    #[test]
+    fn no_read_is_dropped() {
+        let values = Vec::from_iter((0..2 * MAX_WRITTEN).map(|it| json!({ "N": it.to_string() })));
+        let input = json!({ "Statement": "SELECT * FROM t", "Parameters": values });
+        let read = of_json("dynamodb", "ExecuteStatement", &input, &[]).read;
+        assert_eq!(read.len(), values.len());
     }
 
     #[test]

@@ -3,6 +3,7 @@
 mod cache;
 mod cause;
 mod diagnosis;
+mod extra;
 mod obstacle;
 mod requests;
 mod target;
@@ -11,6 +12,7 @@ mod unmet;
 pub use cache::{BRANCH_KEY_NAME, CacheState, KeyJob, KeyTraffic, TrafficKind};
 pub use cause::FailureCause;
 pub use diagnosis::{Diagnosis, MIN_HANG_MS, ObstacleFinder, Sequel, diagnose};
+pub use extra::ProbeCounts;
 pub use obstacle::{Obstacle, ObstacleKind};
 pub use requests::{RegionLoss, RequestBucket, RequestLog, RequestSource, UserRequest, loss_at};
 pub use target::{

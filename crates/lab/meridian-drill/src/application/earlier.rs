@@ -109,7 +109,7 @@ impl DataHistory {
     }
 
     /// Whether one of these Regions is known to have made the data.
-    pub(super) fn is_from(&self, fingerprint: u64, regions: &BTreeSet<Region>) -> bool {
+    pub(super) fn is_from(&self, fingerprint: u64, regions: &[Region]) -> bool {
         let key = self
             .origins
             .get(&fingerprint)

@@ -156,6 +156,11 @@ impl GatewayEvidence {
         self.losses.last().is_some_and(|it| it.to_ms == u64::MAX)
     }
 
+    /// Returns zero if no Region has been lost.
+    pub(super) fn first_loss_ms(&self) -> u64 {
+        self.losses.first().map_or(0, |it| it.from_ms)
+    }
+
     /// Returns the Regions that have been lost at any time.
     pub fn lost_regions(&self) -> BTreeSet<Region> {
         BTreeSet::from_iter(self.losses.iter().flat_map(|it| it.lost.clone()))
@@ -176,8 +181,7 @@ impl GatewayEvidence {
     /// Returns the keys under which a lost Region wrote the data of these reads.
     pub(super) fn keys_of(&self, reads: &[&Read], loss: &RegionLoss) -> BTreeSet<KeyId> {
         let items = Vec::from_iter(reads.iter().filter_map(|it| it.item));
-        let first_loss_ms = self.losses.first().map_or(0, |it| it.from_ms);
-        let mut keys = self.data.originals(&items, loss, first_loss_ms);
+        let mut keys = self.data.originals(&items, loss, self.first_loss_ms());
         keys.extend(
             reads
                 .iter()

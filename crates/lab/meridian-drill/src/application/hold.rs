@@ -105,7 +105,7 @@ impl<'a> HeldOutage<'a> {
     pub(super) fn is_check_due(&self, now_ms: u64) -> bool {
         let evidence = self.evidence;
         let is_for_check = |job: KeyJob| {
-            let calm_ms = evidence.losses.first().map_or(0, |it| it.from_ms);
+            let calm_ms = evidence.first_loss_ms();
             let own = evidence.requests.of(RequestSource::Application);
             let mut same = own.filter(|it| it.at_ms < calm_ms && job_of(it) == job);
             same.all(|it| self.is_in_check(it.at_ms))

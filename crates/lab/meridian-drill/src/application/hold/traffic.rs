@@ -1,11 +1,11 @@
 //! Turns the recorded requests into the traffic by which caches are judged. Pure.
 
 use kms_failover::outage::{
-    CacheState, KeyJob, KeyTraffic, RegionLoss, RequestSource, TrafficKind, UserRequest,
-    is_essential, is_named,
+    CacheState, KeyJob, KeyTraffic, ProbeCounts, RegionLoss, RequestSource, TrafficKind,
+    UserRequest, is_essential, is_named,
 };
 use meridian_local::key_use::uses_key;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use super::HeldOutage;
 
@@ -15,7 +15,7 @@ impl<'a> HeldOutage<'a> {
     pub(super) fn caches_in(&self, loss: &RegionLoss) -> CacheState {
         let evidence = self.evidence;
         let probes = self.commands.probes;
-        let calm_ms = evidence.losses.first().map_or(0, |it| it.from_ms);
+        let calm_ms = evidence.first_loss_ms();
         let initializing = self.initializing_jobs(calm_ms);
         let own = evidence.requests.of(RequestSource::Application);
         let before = own
@@ -51,10 +51,10 @@ impl<'a> HeldOutage<'a> {
                 && !(first_probe.is_some_and(|it| at_ms <= it.end) && initializing.contains(&job));
             let mut items = request.items.clone();
             items.retain(|it| !(may_be_data && evidence.is_own_data(*it)));
-            let is_from_lost_region = |it: &u64| evidence.history.is_from(*it, &loss.lost);
+            let is_from_survivor = |it: &u64| evidence.history.is_from(*it, &loss.survivors);
             Some(KeyTraffic {
                 kind,
-                may_be_copy: !job.is_resource && !items.iter().any(is_from_lost_region),
+                may_be_copy: !job.is_resource && items.iter().all(is_from_survivor),
                 job,
                 items,
                 purpose: request.purpose(),
@@ -86,42 +86,104 @@ impl<'a> HeldOutage<'a> {
         let probes = probes.iter().filter(|it| {
             it.error.is_none() && loss.contains(it.to_ms) && !self.is_in_check(it.to_ms)
         });
+        let is_declared = |job: &KeyJob| {
+            let mut words = self.commands.read_once.iter();
+            words.any(|word| is_named(job.name(), word))
+        };
+        let [calm_counts, outage_counts] = self.probe_counts(loss);
         CacheState::of(
             &Vec::from_iter(before.filter_map(traffic)),
             &Vec::from_iter(during.filter_map(traffic)),
             probes.count() as u64,
-            |job| {
-                let mut words = self.commands.read_once.iter();
-                words.any(|word| is_named(job.name(), word))
-            },
+            is_declared,
         )
+        .with_extra_requests(&calm_counts, &outage_counts, is_declared)
+    }
+
+    /// Counts each probe's uses of keys and reads of own data: in the lost Regions before the first
+    /// outage, where the start counts for the first probe, and in the survivors during this one.
+    fn probe_counts(&self, loss: &RegionLoss) -> [ProbeCounts; 2] {
+        let evidence = self.evidence;
+        let delay_ms = evidence.max_delay_ms;
+        // A probe that fails, and a check, make requests that are neither usual nor a refill.
+        let undisturbed = self
+            .commands
+            .probes
+            .array_windows()
+            .filter_map(|[last, next]| {
+                let end_ms = next.to_ms.checked_add(delay_ms + 1)? - 1;
+                let mut checks = self.commands.checks.iter();
+                let has_check = checks.any(|it| it.from_ms <= end_ms && last.to_ms <= it.to_ms);
+                (last.error.is_none() && next.error.is_none() && !has_check)
+                    .then(|| last.to_ms + delay_ms + 1..=end_ms)
+            });
+        let first = evidence.first_probe.iter().map(|it| 0..=it.end);
+        let calm = undisturbed.clone();
+        let calm = first.chain(calm.filter(|it| *it.end() < evidence.first_loss_ms()));
+        let outage =
+            undisturbed.filter(|it| loss.contains(*it.start()) && loss.contains(*it.end()));
+        [
+            (Vec::from_iter(calm), true),
+            (Vec::from_iter(outage), false),
+        ]
+        .map(|(spans, is_lost)| {
+            self.counts(&spans, |it| {
+                let target = &it.target;
+                // A parameter or a secret is a job of its own, so nothing else can hide it.
+                let is_stored = matches!(&*target.service, "s3" | "dynamodb");
+                let is_counted = (it.has_succeeded() || it.is_miss())
+                    && (uses_key(&target.operation) && !it.is_by_service
+                        || is_stored && target.reads_setting())
+                    // Other items are followed one by one.
+                    && it.items.iter().all(|it| evidence.is_own_data(*it))
+                    && loss.lost.contains(&target.region) == is_lost;
+                is_counted.then_some(it.count)
+            })
+        })
+    }
+
+    /// Sums up the weights of the application's requests in each of these ascending spans.
+    fn counts(
+        &self,
+        spans: &[RangeInclusive<u64>],
+        weight: impl Fn(&UserRequest) -> Option<u64>,
+    ) -> ProbeCounts {
+        let mut counts = ProbeCounts::new();
+        for request in self.evidence.requests.of(RequestSource::Application) {
+            let index = spans.partition_point(|it| *it.end() < request.at_ms);
+            if spans
+                .get(index)
+                .is_some_and(|it| it.contains(&request.at_ms))
+                && let Some(weight) = weight(request)
+            {
+                let all = counts.entry(job_of(request));
+                if let Some(count) = all.or_insert_with(|| vec![0; spans.len()]).get_mut(index) {
+                    *count += weight;
+                }
+            }
+        }
+        counts
     }
 
     /// Returns the jobs that read more of the application's own writes in its first probe than in
     /// any later one. Among those may be a setting that it has created at its first use.
     fn initializing_jobs(&self, calm_ms: u64) -> BTreeSet<KeyJob> {
         let evidence = self.evidence;
-        let counts = |from_ms: u64, to_ms: u64| {
-            let mut counts = BTreeMap::<_, u64>::new();
-            for request in evidence.requests.of(RequestSource::Application) {
-                if (from_ms..=to_ms).contains(&(request.at_ms + 1)) {
-                    let is_own = request.items.iter().all(|it| evidence.is_own_data(*it));
-                    *counts.entry(job_of(request)).or_default() +=
-                        request.count * u64::from(is_own);
-                }
-            }
-            counts
-        };
         let first = evidence.first_probe.clone().unwrap_or_default();
         let later = self.commands.probes.iter();
         let later = later.filter(|it| it.from_ms > first.start && it.to_ms < calm_ms);
-        let later = later.take(COMPARED_PROBES);
-        let later =
-            Vec::from_iter(later.map(|it| counts(it.from_ms, it.to_ms + evidence.max_delay_ms)));
-        let mut counts = counts(first.start, first.end);
-        counts.retain(|job, count| {
-            let usual = later.iter().filter_map(|it| it.get(job)).max();
-            usual.is_some_and(|usual| *count > *usual)
+        let later = later.map(|it| it.from_ms..it.to_ms + evidence.max_delay_ms);
+        let spans = [first.clone()]
+            .into_iter()
+            .chain(later.take(COMPARED_PROBES));
+        let spans = Vec::from_iter(spans.map(|it| it.start.saturating_sub(1)..=it.end));
+        let mut counts = self.counts(&spans, |request| {
+            let is_own = request.items.iter().all(|it| evidence.is_own_data(*it));
+            Some(request.count * u64::from(is_own))
+        });
+        let run_later = self.counts(spans.get(1..).unwrap_or_default(), |_| Some(1));
+        counts.retain(|job, counts| {
+            run_later.contains_key(job) && counts.iter().skip(1).max() < counts.first()
         });
         counts.into_keys().collect()
     }

@@ -708,6 +708,80 @@ fn the_data_of_the_probes_hides_no_setting_in_the_same_table() {
 }
 
 #[test]
+fn uncached_requests_do_not_hide_a_cached_data_key() {
+    for at_ms in [999, 1_005, 1_500] {
+        let mut run = Simulation::run(Service {
+            probed: Probed::Writes,
+            ..correct()
+        });
+        run.evidence.first_probe = Some(1_000..1_010);
+        run.evidence.application_from_ms = Some(900);
+        let send = |run: &mut Simulation, region, at_ms| {
+            let sent = request("Encrypt", region, RequestResult::Succeeded);
+            run.evidence.add(RecordedRequest { at_ms, ..sent });
+        };
+        let serving = |run: &Simulation| state(&run.judge(true, &[]), Claim::Serving);
+        assert_eq!(serving(&run), Shown);
+        send(&mut run, HOME, at_ms);
+        assert_eq!(serving(&run), NotChecked, "{at_ms}");
+        run.read_once = vec!["Encrypt".into()];
+        assert_eq!(serving(&run), Shown, "{at_ms}");
+        run.read_once.clear();
+        for from_ms in Vec::from_iter(run.faults.iter().map(|it| it.from_ms)) {
+            send(&mut run, SPARE, from_ms + 3_000);
+        }
+        assert_eq!(serving(&run), Shown, "{at_ms}");
+    }
+}
+
+#[test]
+fn a_setting_that_a_later_probe_writes_and_reads_may_be_cached() {
+    let mut run = Simulation::run(correct());
+    run.evidence.first_probe = Some(900..910);
+    let send = |run: &mut Simulation, at_ms, item: u64| {
+        let is_lost = kms_failover::outage::loss_at(&run.evidence.losses, at_ms).is_some();
+        let region = if is_lost { SPARE } else { HOME };
+        let [mut write, mut read] = ["s3:PutObject", "s3:GetObject"]
+            .map(|it| request(it, region, RequestResult::Succeeded));
+        write.items.written = vec![FIRST_ITEM + item];
+        read.items.read = vec![FIRST_ITEM + item];
+        for sent in [write, read] {
+            run.evidence.add(RecordedRequest { at_ms, ..sent });
+        }
+    };
+    for at_ms in Vec::from_iter(run.samples.iter().map(|it| it.from_ms)) {
+        send(&mut run, at_ms, at_ms);
+    }
+    let serving = |run: &Simulation| state(&run.judge(true, &[]), Claim::Serving);
+    assert_eq!(serving(&run), Shown);
+    send(&mut run, 2_000, 1);
+    assert_eq!(serving(&run), NotChecked);
+    for from_ms in Vec::from_iter(run.faults.iter().map(|it| it.from_ms)) {
+        send(&mut run, from_ms + 3_000, 1);
+    }
+    assert_eq!(serving(&run), Shown);
+}
+
+#[test]
+fn only_a_survivors_ciphertext_stands_for_one_that_is_not_read_again() {
+    for (is_from_survivor, expected) in [(false, NotChecked), (true, Shown)] {
+        let mut run = Simulation::run(correct());
+        let mut sent = vec![(HOME, "Decrypt", 1_500, FIRST_ITEM)];
+        sent.extend(is_from_survivor.then_some((SPARE, "Encrypt", 500, FIRST_ITEM + 1)));
+        let outages = run.faults.iter().map(|it| it.from_ms + 3_000);
+        sent.extend(outages.map(|at_ms| (SPARE, "Decrypt", at_ms, FIRST_ITEM + 1)));
+        for (region, operation, at_ms, data) in sent {
+            run.evidence.add(RecordedRequest {
+                at_ms,
+                uses: vec![key_use(region, operation, data)],
+                ..request(operation, region, RequestResult::Succeeded)
+            });
+        }
+        assert_eq!(state(&run.judge(true, &[]), Claim::Serving), expected);
+    }
+}
+
+#[test]
 fn a_setting_that_is_missing_or_created_at_its_first_use_may_be_cached_too() {
     let missing = || RequestResult::Refused("NoSuchKey".into());
     for (operation, result, is_created, probes_write) in [

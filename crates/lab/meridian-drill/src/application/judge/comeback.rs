@@ -102,7 +102,7 @@ impl Judgement {
             run,
             evidence,
             lost: evidence.lost_regions(),
-            first_loss_ms: evidence.losses.first().map_or(0, |it| it.from_ms),
+            first_loss_ms: evidence.first_loss_ms(),
             since_ms: back.restart.as_ref().map_or(back.from_ms, |it| it.from_ms),
             keeps_key: keeps_unwrapped_key(run, application, evidence)
                 && !writes_with_kms(evidence),
