@@ -625,9 +625,10 @@ def test_every_chain_of_fixtures_to_the_shared_cluster_leads_its_tests(pytester,
 
 
 def test_a_fixture_leads_its_tests_only_while_it_uses_the_shared_cluster(pytester, aws):
+    pytester.makeconftest("import pytest\n@pytest.fixture(scope='module')\ndef config(): pass")
     pytester.makepyfile(
         """
-        import boto3, os, pytest
+        import boto3, os, pytest, unittest.mock
 
         @pytest.fixture(scope="module", params=["kms_cluster", "tmp_path_factory"])
         def backend(request):
@@ -650,26 +651,101 @@ def test_a_fixture_leads_its_tests_only_while_it_uses_the_shared_cluster(pyteste
             later()
             boto3.client("kms", "us-east-1").list_keys()
 
-        @pytest.fixture(scope="class")
-        def outage(kms_cluster):
-            chaos = kms_cluster.chaos
-            chaos.fail_calls(error="NotFoundException")
-            yield
-            chaos.undo()
+        def test_fresh(later, kms_fresh):
+            pass
 
-        class TestOutage:
-            @pytest.mark.parametrize("turn", range(2))
-            def test_outage(self, request, turn):
-                request.getfixturevalue("outage")
-                with pytest.raises(Exception, match="NotFound"):
-                    boto3.client("kms", "us-east-1").list_keys()
+        @pytest.fixture(scope="class")
+        def copy(request):
+            request.getfixturevalue("kms_cluster")
+            with unittest.mock.patch.dict(os.environ):
+                yield
+
+        class TestCopy:
+            def test_copy(self, copy):
+                assert "AWS_ENDPOINT_URL_STS" in os.environ
 
         def test_other():
+            assert "AWS_ENDPOINT_URL_STS" not in os.environ
+        """,
+        test_overrides="""
+        import boto3, pytest
+
+        @pytest.fixture(scope="module")
+        def keys():
+            boto3.client("kms", "us-east-1").list_keys()
+
+        @pytest.fixture(scope="module")
+        def kms_cluster(kms_cluster):
+            return [kms_cluster]
+
+        @pytest.fixture(scope="module")
+        def app(config):
+            return config
+
+        @pytest.fixture(scope="module")
+        def config(app):
+            return app
+
+        def test_wrapper(keys, kms_cluster):
+            boto3.client("kms", "us-east-1").list_keys()
+
+        def test_cycle(config):
             pass
-        """
+        """,
     )
     results = failures(pytester)
-    assert aws == [] and list(results.values()) == [None] * 9, results
+    assert aws == [] and list(results.values()) == [None] * 11, results
+
+
+def test_the_faults_of_a_wider_fixture_last_exactly_as_long_as_it_does(pytester, aws):
+    pytester.makepyfile(
+        """
+        import boto3, botocore.config, pytest
+
+        def serves(region):
+            config = botocore.config.Config(retries={"total_max_attempts": 1})
+            try:
+                return bool(boto3.client("kms", region, config=config).list_keys())
+            except Exception:
+                return False
+
+        def inject(chaos, kind, region):
+            chaos.allow_unused(region)
+            chaos.kill(region) if kind == "kill" else chaos.fail_calls(region=region, error="NotFoundException")
+
+        @pytest.fixture(scope="class", params=["kill", "fail"])
+        def kind(request):
+            return request.param
+
+        @pytest.fixture(scope="class")
+        def outage(kms_cluster, kind):
+            assert serves("us-east-1")
+            inject(kms_cluster.chaos, kind, "us-east-1")
+
+        class TestOutage:
+            @pytest.mark.parametrize("own", ["kill", "fail", None])
+            def test_outage(self, request, kms_chaos, kind, own):
+                request.getfixturevalue("outage")
+                assert not serves("us-east-1") and serves("eu-west-1")
+                if own:
+                    inject(kms_chaos, own, "eu-west-1")
+                    assert not serves("eu-west-1")
+
+        @pytest.fixture(scope="module")
+        def broken(kms_cluster):
+            inject(kms_cluster.chaos, "fail", "us-east-1")
+            raise RuntimeError
+
+        def test_broken(broken):
+            pass
+
+        def test_after(kms_cluster):
+            assert serves("us-east-1") and serves("eu-west-1")
+        """
+    )
+    results = failures(pytester, "--meridian-regions=us-east-1,eu-west-1")
+    assert "RuntimeError" in results.pop("test_broken")
+    assert aws == [] and list(results.values()) == [None] * 7, results
 
 
 def test_a_failover_from_the_tests_own_default_passes(pytester, aws):

@@ -226,18 +226,34 @@ class Chaos:
         # A node that ended for want of room has just been started.
         disturbed = self._disk_touched
         self._links_touched = self._disk_touched = False
-        for region in self.cluster.status()["regions"]:
-            for node in region["nodes"]:
-                name = f"{region['name']}/{node['id']}"
-                if node["state"] == "paused":
-                    self.cluster.command("local", "resume", name)
-                elif node["state"] != "running":
-                    self.cluster.command("local", "start", name)
-                else:
-                    continue
-                disturbed = True
-        if disturbed:
+        if self._revive(self._down_nodes()) or disturbed:
             self.cluster.wait_ready()
+
+    def in_force(self) -> set[int | str]:
+        """The names of the nodes that are down, and the ids of the other active faults."""
+        ids = [fault["id"] for fault in self._listed() if fault["active"] and fault["kind"] != "process"]
+        return {*ids, *self._down_nodes()}
+
+    def end(self, faults: set[int | str]) -> None:
+        """Ends those of these that are still `in_force`."""
+        for fault in faults and faults & self.in_force():
+            if isinstance(fault, int):
+                self.heal_fault(fault)
+        down = self._down_nodes() if faults else {}
+        revived = self._revive({name: state for name, state in down.items() if name in faults})
+        # A Region may not serve while its other nodes are down.
+        for region in regions_named(*revived) - regions_named(*down.keys() - faults):
+            self.cluster.wait_ready(region)
+
+    def _down_nodes(self) -> dict[str, str]:
+        regions = self.cluster.control("GET", "/v1/status")["regions"]
+        states = {f"{region['name']}/{node['id']}": node["state"] for region in regions for node in region["nodes"]}
+        return {name: state for name, state in states.items() if state != "running"}
+
+    def _revive(self, states: dict[str, str]) -> list[str]:
+        for name, state in states.items():
+            self.cluster.command("local", "resume" if state == "paused" else "start", name)
+        return list(states)
 
     def _listed(self) -> list[dict[str, Any]]:
         return self.cluster.control("GET", "/v1/faults?all=true")["faults"]

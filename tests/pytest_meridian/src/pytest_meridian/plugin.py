@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from pytest_meridian.binary import BinaryNotFound
+from pytest_meridian.chaos import Chaos
 from pytest_meridian.cluster import REGIONS, Cluster
 from pytest_meridian.faults import FaultRunner
 from pytest_meridian.fresh import DEFAULT_ACCOUNT, FIRST_REGION, SECOND_REGION, FreshKms, ResettableCluster, mock_kms
@@ -25,6 +26,8 @@ SWITCHES = {
 CHOOSERS = {"kms_fresh": ClusterKind.FRESH, "kms_cluster": ClusterKind.SHARED, "kms_new_cluster": ClusterKind.OWN}
 FIXTURES = {*CHOOSERS, "kms_client", "kms_chaos", "kms_env"}
 HELD_SCOPE = pytest.StashKey[contextlib.ExitStack]()
+#: `None` until a fixture has got the shared cluster, and `False` once the test joins it.
+IS_JOIN_DUE = pytest.StashKey[bool | None]()
 WIDE_FIXTURES = pytest.StashKey[WideFixtures]()
 
 
@@ -91,6 +94,8 @@ def pytest_report_collectionfinish(config: pytest.Config, items: list[pytest.Ite
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_setup(item: pytest.Item) -> Iterator[None]:
     """Not a fixture, because those of a wider scope are set up first, and must not reach AWS either."""
+    # A test may run again, as under pytest-rerunfailures.
+    item.stash[IS_JOIN_DUE] = None
     if names := _our_fixtures(item):
         scope = _hold_scope(item)
         if "kms_cluster" in names and not scope.clusters:
@@ -135,10 +140,14 @@ def pytest_runtest_teardown(item: pytest.Item) -> Iterator[None]:
 
 
 def _our_fixtures(item: pytest.Item) -> set[str]:
-    """A project may have a fixture of its own under one of our names."""
-    definitions = getattr(getattr(item, "_request", None), "_arg2fixturedefs", {})
-    used = FIXTURES.intersection(definitions)
-    return {name for name in used if definitions[name][-1].func.__module__.startswith("pytest_meridian.")}
+    """A project may have a fixture of its own under one of our names, which may take ours as an argument."""
+    definitions = getattr(getattr(item, "_fixtureinfo", None), "name2fixturedefs", {})
+
+    def is_ours(name: str) -> bool:
+        used = [it for it in definitions[name] if name not in it.argnames]
+        return bool(used) and used[-1].func.__module__.startswith("pytest_meridian.")
+
+    return set(filter(is_ours, FIXTURES.intersection(definitions)))
 
 
 def _hold_scope(item: pytest.Item) -> Scope:
@@ -160,37 +169,51 @@ def _join(request: pytest.FixtureRequest, needs_cluster: bool = True) -> Scope:
             request.addfinalizer(lambda: kms.chaos.fault_ids and kms.chaos.undo())
         return scope
     if scope.kind is ClusterKind.SHARED and not scope.clusters:
-        _share(scope, request, request.getfixturevalue("kms_cluster"))
-    scope.set_environment(monkeypatch)
-    return scope
-
-
-def _share(scope: Scope, request: pytest.FixtureRequest, cluster: Cluster) -> None:
-    if not scope.clusters:
+        request.node.stash[IS_JOIN_DUE] = False
+        value = request.getfixturevalue("kms_cluster")
+        # An overriding fixture may return a wrapper.
+        cluster = scope.redirection.destination or value
         cluster.control("DELETE", "/v1/calls")
         chaos = cluster.renew_chaos()
         scope.add(cluster)
         # Otherwise that fixture does it, before the test's earlier fixtures clean up.
-        request.addfinalizer(lambda: chaos.fault_ids and "kms_chaos" not in request.fixturenames and chaos.undo())
+        request.addfinalizer(lambda: chaos.fault_ids and "kms_chaos" not in request.fixturenames and _undo(request, chaos))
+    scope.set_environment(monkeypatch)
+    return scope
+
+
+def _undo(request: pytest.FixtureRequest, chaos: Chaos) -> None:
+    """Later tests rely on the faults of wider fixtures."""
+    if kept := request.config.stash[WIDE_FIXTURES].faults():
+        chaos.end(chaos.in_force() - kept)
+    else:
+        chaos.undo()
 
 
 def _get_fixture(wide: WideFixtures, get: Callable[..., Any], request: Any, argname: str) -> Any:
     """Leads a test to the shared cluster if any chain of fixtures ends there, also through `getfixturevalue`."""
     fixture = get(request, argname)
-    if not (wide.shared_cluster and wide.uses_cluster(fixture)):
+    if argname == "request" or not wide.shared_cluster:
         return fixture
-    wide.users.add(request)
     # A factory keeps the request of an earlier test.
-    item = next(reversed(request.session._setupstate.stack), None)
+    item: Any = next(reversed(request.session._setupstate.stack), None)
+    is_used = wide.needs_cluster(fixture)
     if not hasattr(item, "_request"):
-        if not Scope.current:
+        if is_used and not Scope.current:
             pytest.fail(f"`{argname}` uses Meridian, so it must be requested before the teardown.", pytrace=False)
-    elif "kms_cluster" not in _our_fixtures(item):
+        return fixture
+    if is_used:
         scope = _hold_scope(item)
         scope.claim(ClusterKind.SHARED)
         if not scope.clusters:
-            _share(scope, item._request, wide.shared_cluster)
-            scope.set_environment(item._request.getfixturevalue("monkeypatch"))
+            scope.lead_to(wide.shared_cluster)
+            item.stash[IS_JOIN_DUE] = item.stash[IS_JOIN_DUE] is not False
+        wide.note_use(request)
+    # A wider fixture may copy the environment, and would restore the test's variables for good.
+    is_for_test = not wide.running and (request.scope == "function" or wide.is_set_up(request))
+    if item.stash.get(IS_JOIN_DUE, None) and is_for_test and "_kms_scope" in item._request._fixture_defs:
+        item.stash[IS_JOIN_DUE] = False
+        _join(item._request)
     return fixture
 
 
@@ -247,9 +270,7 @@ def kms_cluster(request, pytestconfig):
     with contextlib.closing(_start(pytestconfig)) as cluster:
         wide = pytestconfig.stash[WIDE_FIXTURES]
         wide.shared_cluster = cluster
-        wide.users.add(request)
-        if Scope.current and not Scope.current.clusters:
-            Scope.current.lead_to(cluster)
+        wide.note_use(request)
         yield cluster
 
 
@@ -266,7 +287,9 @@ def kms_chaos(request):
     scope = _join(request)
     yield _LaterChaos(scope) if scope.kind is ClusterKind.OWN else scope.cluster().chaos
     # The others are reset or deleted, unless a block outlasts the test.
-    if scope.kind is ClusterKind.SHARED or mock_kms.is_open:
+    if scope.kind is ClusterKind.SHARED:
+        _undo(request, scope.cluster().chaos)
+    elif mock_kms.is_open:
         scope.cluster().chaos.undo()
 
 

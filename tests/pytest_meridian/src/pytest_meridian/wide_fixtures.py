@@ -2,22 +2,32 @@
 
 import contextlib
 import dataclasses
-import weakref
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
 
+from pytest_meridian.chaos import Chaos
 from pytest_meridian.cluster import Cluster
 from pytest_meridian.redirect import Destination
 from pytest_meridian.scope import Scope
 
 
-@dataclasses.dataclass
+@dataclasses.dataclass(eq=False)
 class _Setup:
-    request: pytest.FixtureRequest
+    request: Any
+    #: Ends with the setup.
+    context: contextlib.ExitStack
+    #: The setups of the fixtures that it takes as arguments, directly or not.
+    arguments: set["_Setup"]
+    #: Whether the setup has got the shared cluster, so that every test with this fixture uses it.
+    needs_cluster: bool = False
+    #: Whether it has got that cluster at any time, which a factory may do for a single test.
+    has_used_cluster: bool = False
     had_scope: bool = False
     destination: Destination | None = None
+    faults_before: set[int | str] | None = None
+    faults: set[int | str] = dataclasses.field(default_factory=set)
 
 
 class WideFixtures:
@@ -25,45 +35,69 @@ class WideFixtures:
 
     def __init__(self) -> None:
         self.shared_cluster: Cluster | None = None
-        #: The requests through which a fixture has got that cluster, or a fixture that uses it.
-        self.users: weakref.WeakSet[pytest.FixtureRequest] = weakref.WeakSet()
-        self._setups: dict[pytest.FixtureDef[Any], _Setup] = {}
+        #: The setups that are under way, the outermost first.
+        self.running: list[_Setup] = []
+        self._setups: dict[Any, _Setup] = {}
 
-    def uses_cluster(self, fixture: pytest.FixtureDef[Any]) -> bool:
-        if not (setup := self._setups.get(fixture)):
-            return False
-        # An argument may be a factory that has asked for the cluster since.
-        known = getattr(setup.request, "_fixture_defs", {})
-        arguments = [known[name] for name in fixture.argnames if name in known and name != fixture.argname]
-        return setup.request in self.users or any(map(self.uses_cluster, arguments))
+    def needs_cluster(self, fixture: pytest.FixtureDef[Any]) -> bool:
+        return fixture in self._setups and self._setups[fixture].needs_cluster
+
+    def is_set_up(self, request: Any) -> bool:
+        return any(setup.request is request for setup in self._setups.values())
+
+    def faults(self) -> set[int | str]:
+        """Those that they have injected into the shared cluster."""
+        return {fault for setup in self._setups.values() for fault in setup.faults}
+
+    def note_use(self, request: Any) -> None:
+        """Notes that the request has got the shared cluster, or a fixture that needs it."""
+        for setup in self._setups.values():
+            setup.has_used_cluster |= setup.request is request
+        for setup in self.running:
+            setup.needs_cluster = setup.has_used_cluster = True
+            self._note_faults_before(setup)
+        if self.running and Scope.current:
+            self.running[-1].context.enter_context(Scope.current.lead_children())
 
     @contextlib.contextmanager
-    def set_up(self, fixture: pytest.FixtureDef[Any], request: pytest.FixtureRequest) -> Iterator[None]:
-        setup = self._setups[fixture] = _Setup(request)
-        last = contextlib.ExitStack()
-        fixture.addfinalizer(last.close)
+    def set_up(self, fixture: pytest.FixtureDef[Any], request: Any) -> Iterator[None]:
+        direct = filter(None, (self._setups.get(request._fixture_defs.get(name)) for name in fixture.argnames))
+        arguments = {it for argument in direct for it in (argument, *argument.arguments)}
+        setup = self._setups[fixture] = _Setup(request, contextlib.ExitStack(), arguments)
+        setup.needs_cluster = any(it.needs_cluster for it in arguments)
+        fixture.addfinalizer((last := contextlib.ExitStack()).close)
         clusters = Scope.current.clusters if Scope.current else []
-        earlier = {(it, fault) for it in clusters for fault in (*it.unchecked_faults, *it.chaos.fault_ids)}
+        earlier = [(cluster, fault) for cluster in clusters for fault in cluster.unchecked_faults]
+        if Scope.current:
+            self._note_faults_before(setup)
+            setup.context.enter_context(Scope.current.lead_children())
+        self.running.append(setup)
+        has_failed = True
         try:
-            with Scope.current.lead_children() if Scope.current else contextlib.nullcontext():
+            with setup.context:
                 yield
+            has_failed = False
         finally:
+            self.running.pop()
             # The fixture itself may have begun the scope.
             scope = Scope.current
             setup.had_scope, setup.destination = scope is not None, scope.redirection.destination if scope else None
-        if scope and isinstance(cluster := setup.destination, Cluster):
+            if self.shared_cluster and setup.faults_before is not None:
+                chaos = Chaos(self.shared_cluster)
+                setup.faults = chaos.in_force() - setup.faults_before - self.faults()
+                last.callback(chaos.end, setup.faults)
+                if has_failed:
+                    last.close()
+        if isinstance(cluster := setup.destination, Cluster):
             # Any test that uses the fixture may be the one that matches its faults.
             faults = [fault for fault in cluster.unchecked_faults if (cluster, fault) not in earlier]
             cluster.unchecked_faults[:] = [fault for fault in cluster.unchecked_faults if fault not in faults]
             last.callback(_check_faults, cluster, faults)
-            if cluster is self.shared_cluster and cluster in scope.clusters:
-                # Otherwise the end of this test would heal them.
-                cluster.chaos.fault_ids[:] = [fault for fault in cluster.chaos.fault_ids if (cluster, fault) in earlier]
 
     def finish(self, finish: Callable[..., None], fixture: pytest.FixtureDef[Any], request: Any) -> None:
         """Wraps `FixtureDef.finish`. A finalizer of ours would miss those that a factory adds later."""
-        is_user = self.uses_cluster(fixture)
         setup = self._setups.pop(fixture, None)
+        is_user = setup and any(it.has_used_cluster for it in (setup, *setup.arguments))
         with contextlib.ExitStack() as teardown:
             if setup and (setup.had_scope or is_user):
                 scope = teardown.enter_context(Scope.hold())
@@ -73,6 +107,10 @@ class WideFixtures:
                     scope.lead_to(self.shared_cluster)
                 teardown.enter_context(scope.lead_children())
             finish(fixture, request)
+
+    def _note_faults_before(self, setup: _Setup) -> None:
+        if self.shared_cluster and setup.faults_before is None:
+            setup.faults_before = Chaos(self.shared_cluster).in_force()
 
 
 def _check_faults(cluster: Cluster, fault_ids: list[int]) -> None:
