@@ -63,6 +63,8 @@ pub enum CacheState {
     Unrepeated(KeyJob),
     /// It works without these reads, or jobs of its start. It may need them once, or cache them.
     ReadOnce(Vec<KeyJob>),
+    /// Most probes run these jobs, but a request beyond the usual ones has not been repeated.
+    ExtraRequest(Vec<KeyJob>),
     /// Every job has run in a survivor, but none for a probe, so each may be a health check.
     Unprobed,
     Outlasted,

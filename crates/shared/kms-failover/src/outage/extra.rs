@@ -16,27 +16,37 @@ impl CacheState {
         during: &ProbeCounts,
         is_declared: impl Fn(&KeyJob) -> bool,
     ) -> Self {
-        // A key may have another name in the survivor.
-        let is_repeated = |old: &KeyJob| {
-            during.iter().any(|(new, counts)| {
-                (&new.operation, &new.context) == (&old.operation, &old.context)
-                    && (new.key == old.key || !before.contains_key(new))
-                    && has_extra(counts)
-            })
-        };
-        // A job that most probes do without hides nothing.
-        let hidden = before.iter().filter(|(job, counts)| {
-            usual(counts) > 0 && has_extra(counts) && !is_repeated(job) && !is_declared(job)
-        });
-        let mut open = Vec::from_iter(hidden.map(|it| it.0.clone()));
-        match self {
-            Self::ReadOnce(jobs) => open.extend(jobs),
-            _ if open.is_empty() || !self.has_moved() => return self,
-            _ => {}
+        // A job that most probes do without hides nothing, and may be a health check.
+        let refills = during
+            .iter()
+            .filter(|it| usual(it.1) > 0 && has_extra(it.1));
+        let mut refills = Vec::from_iter(refills.map(|it| it.0));
+        let mut open = Vec::new();
+        for (job, counts) in before.iter().filter(|it| usual(it.1) > 0) {
+            let had_extra = match (counts.as_slice(), during.get(job)) {
+                // Slow probes leave no second count from before the outage.
+                ([only], Some(later)) => *only > usual(later),
+                _ => has_extra(counts),
+            };
+            // A key may have another name in the survivor.
+            let is_same = |new: &mut &KeyJob| {
+                (&new.operation, &new.context) == (&job.operation, &job.context)
+                    && (new.key == job.key
+                        || !during.contains_key(job) && !before.contains_key(new))
+            };
+            if had_extra && !is_declared(job) && refills.extract_if(.., is_same).next().is_none() {
+                open.push(job.clone());
+            }
         }
-        open.sort();
-        open.dedup();
-        Self::ReadOnce(open)
+        match self {
+            Self::ReadOnce(mut jobs) => {
+                open.retain(|it| !jobs.contains(it));
+                jobs.extend(open);
+                Self::ReadOnce(jobs)
+            }
+            _ if open.is_empty() || !self.has_moved() => self,
+            _ => Self::ExtraRequest(open),
+        }
     }
 }
 
@@ -74,7 +84,7 @@ mod tests {
 
     #[test]
     fn an_extra_request_must_be_repeated_in_a_survivor() {
-        let open = |key| ReadOnce(vec![job(key)]);
+        let open = |key| ExtraRequest(vec![job(key)]);
         for (before, during, expected) in [
             ("a:111", "a:111", Outlasted),
             ("a:211", "a:111", open("a")),
@@ -83,6 +93,9 @@ mod tests {
             ("a:211", "a:112", Outlasted),
             ("a:211", "renamed:112", Outlasted),
             ("a:211 b:211", "a:111 b:112", open("a")),
+            ("a:211 b:211", "renamed:112", open("b")),
+            ("a:211", "a:111 health:010", open("a")),
+            ("a:2", "a:111", open("a")),
             ("a:200", "", Outlasted),
             ("declared:211", "declared:111", Outlasted),
         ] {
@@ -93,7 +106,7 @@ mod tests {
             };
             assert_eq!(with(Outlasted), expected, "{before} / {during}");
             assert_eq!(with(Unreached), Unreached);
-            let ReadOnce(jobs) = with(open("z")) else {
+            let ReadOnce(jobs) = with(ReadOnce(vec![job("z")])) else {
                 panic!("{before} / {during}");
             };
             assert_eq!(jobs.len(), 1 + usize::from(expected != Outlasted));

@@ -9,6 +9,8 @@ use super::{RequestResult, RequestTarget, key_name, purpose};
 /// Equal requests that arrive within this time share an entry, if it is among the newest.
 const MERGE_MS: u64 = 100;
 const MERGE_DEPTH: usize = 32;
+/// The first ones keep their own times, so that a check's request does not count for a probe.
+const EXACT_ENTRIES: usize = 10_000;
 const MAX_ENTRIES: usize = 200_000;
 const MAX_BUCKETS: u64 = 200;
 const MIN_BUCKET_MS: u64 = 250;
@@ -88,7 +90,8 @@ impl RequestLog {
         }
         self.pending.remove(&id);
         let is_full = self.ended.len() >= MAX_ENTRIES;
-        let equal = self.ended.iter_mut().rev().take(MERGE_DEPTH).find(|it| {
+        let later = self.ended.iter_mut().skip(EXACT_ENTRIES);
+        let equal = later.rev().take(MERGE_DEPTH).find(|it| {
             it.at_ms.abs_diff(new.at_ms) < MERGE_MS
                 && (&it.context, &it.items) == (&new.context, &new.items)
                 && (it.source, &it.target, &it.result) == (new.source, &new.target, &new.result)

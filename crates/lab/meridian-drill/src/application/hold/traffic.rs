@@ -105,23 +105,26 @@ impl<'a> HeldOutage<'a> {
     fn probe_counts(&self, loss: &RegionLoss) -> [ProbeCounts; 2] {
         let evidence = self.evidence;
         let delay_ms = evidence.max_delay_ms;
-        // A probe that fails, and a check, make requests that are neither usual nor a refill.
-        let undisturbed = self
-            .commands
-            .probes
-            .array_windows()
-            .filter_map(|[last, next]| {
-                let end_ms = next.to_ms.checked_add(delay_ms + 1)? - 1;
-                let mut checks = self.commands.checks.iter();
-                let has_check = checks.any(|it| it.from_ms <= end_ms && last.to_ms <= it.to_ms);
-                (last.error.is_none() && next.error.is_none() && !has_check)
-                    .then(|| last.to_ms + delay_ms + 1..=end_ms)
-            });
         let first = evidence.first_probe.iter().map(|it| 0..=it.end);
+        let ready_ms = evidence.first_check.as_ref().map(|it| it.to_ms);
+        let ready_ms = ready_ms.or(evidence.first_probe.as_ref().map(|it| it.end));
+        let probes = self.commands.probes.iter();
+        let probes = probes.filter(|it| Some(it.to_ms) > ready_ms);
+        let ends = probes
+            .clone()
+            .map(|it| it.error.is_none().then_some(it.to_ms));
+        // A probe that fails, and a check, make requests that are neither usual nor a refill.
+        let pairs = [ready_ms].into_iter().chain(ends.clone()).zip(ends);
+        let undisturbed = pairs.filter_map(|(last_ms, next_ms)| {
+            let span = last_ms?.checked_add(delay_ms + 1)?..=next_ms?.saturating_add(delay_ms);
+            let mut checks = self.commands.checks.iter();
+            let has_check = checks.any(|it| it.from_ms <= *span.end() && last_ms <= Some(it.to_ms));
+            (!has_check).then_some(span)
+        });
         let calm = undisturbed.clone();
         let calm = first.chain(calm.filter(|it| *it.end() < evidence.first_loss_ms()));
-        let outage =
-            undisturbed.filter(|it| loss.contains(*it.start()) && loss.contains(*it.end()));
+        // A program may refill its cache at the first error.
+        let outage = undisturbed.filter(|it| loss.contains(*it.end()));
         [
             (Vec::from_iter(calm), true),
             (Vec::from_iter(outage), false),
@@ -181,6 +184,7 @@ impl<'a> HeldOutage<'a> {
             let is_own = request.items.iter().all(|it| evidence.is_own_data(*it));
             Some(request.count * u64::from(is_own))
         });
+        // If no later probe runs a job, the first one's reads of its own data hide nothing.
         let run_later = self.counts(spans.get(1..).unwrap_or_default(), |_| Some(1));
         counts.retain(|job, counts| {
             run_later.contains_key(job) && counts.iter().skip(1).max() < counts.first()

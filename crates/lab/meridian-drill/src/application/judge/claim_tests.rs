@@ -709,7 +709,7 @@ fn the_data_of_the_probes_hides_no_setting_in_the_same_table() {
 
 #[test]
 fn uncached_requests_do_not_hide_a_cached_data_key() {
-    for at_ms in [999, 1_005, 1_500] {
+    for (at_ms, refill_ms) in [(999, 3_000), (1_005, 1), (1_050, 3_000), (1_500, 3_000)] {
         let mut run = Simulation::run(Service {
             probed: Probed::Writes,
             ..correct()
@@ -728,7 +728,7 @@ fn uncached_requests_do_not_hide_a_cached_data_key() {
         assert_eq!(serving(&run), Shown, "{at_ms}");
         run.read_once.clear();
         for from_ms in Vec::from_iter(run.faults.iter().map(|it| it.from_ms)) {
-            send(&mut run, SPARE, from_ms + 3_000);
+            send(&mut run, SPARE, from_ms + refill_ms);
         }
         assert_eq!(serving(&run), Shown, "{at_ms}");
     }

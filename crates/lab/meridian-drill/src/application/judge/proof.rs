@@ -205,6 +205,7 @@ impl<'a> Proof<'a> {
                 CacheState::Unreached => return cached(None),
                 CacheState::Unrepeated(job) => return cached(Some(job)),
                 CacheState::ReadOnce(jobs) => return Err(MayRefreshLater { held_ms, jobs }),
+                CacheState::ExtraRequest(jobs) => return Err(MayHaveFilledCache { held_ms, jobs }),
                 CacheState::Unprobed => return Err(MayBeHealthCheck { held_ms }),
                 CacheState::Outlasted => {}
             }

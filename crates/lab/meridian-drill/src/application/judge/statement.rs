@@ -170,6 +170,10 @@ pub(crate) enum Statement {
         held_ms: u64,
         jobs: Vec<KeyJob>,
     },
+    MayHaveFilledCache {
+        held_ms: u64,
+        jobs: Vec<KeyJob>,
+    },
     MayBeHealthCheck {
         held_ms: u64,
     },

@@ -213,11 +213,15 @@ pub(super) fn sentence(statement: &Statement) -> String {
              Region; raise --hold, or, if it can keep its first result for good, pass {}",
             time(*held_ms),
             Vec::from_iter(jobs.iter().map(job)).join(", "),
-            Vec::from_iter(BTreeSet::from_iter(
-                jobs.iter()
-                    .map(|it| format!("--read-once {}", shell_words::quote(it.name())))
-            ))
-            .join(" ")
+            read_once_flags(jobs)
+        ),
+        MayHaveFilledCache { held_ms, jobs } => format!(
+            "It may have served from a cache: before the outage it once sent more requests than a \
+             probe needs for {}, but for {} never in a surviving Region; raise --hold, or, if it \
+             never needs the extra request again, pass {}",
+            Vec::from_iter(jobs.iter().map(job)).join(", "),
+            time(*held_ms),
+            read_once_flags(jobs)
         ),
         MayBeHealthCheck { held_ms } => format!(
             "It may have served from a cache: for {}, its probes needed no surviving Region, which \
@@ -501,6 +505,11 @@ fn describe(target: &RequestTarget) -> String {
         Some(key) => format!("{operation} with {key} in {region}"),
         None => format!("{service}:{operation} in {region}"),
     }
+}
+
+fn read_once_flags(jobs: &[KeyJob]) -> String {
+    let names = BTreeSet::from_iter(jobs.iter().map(|it| shell_words::quote(it.name())));
+    Vec::from_iter(names.iter().map(|it| format!("--read-once {it}"))).join(" ")
 }
 
 fn job(KeyJob { operation, key, .. }: &KeyJob) -> String {
