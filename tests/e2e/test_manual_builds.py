@@ -101,7 +101,7 @@ def test_every_fuzz_target_runs(shell):
 def test_the_measurements_can_be_repeated(shell):
     for name, package in (("wrk", "wrk"), ("h2load", "nghttp2-client"), ("etcd", "etcd-server")):
         debian.program(name, package)
-    for name in ("zstd", "time"):
+    for name in ("zstd", "time", "jq"):
         debian.program(name, name)
     use_package_managers(shell)
     for name in (".venv", "tests"):

@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import gzip
 import itertools
 import json
 import pathlib
@@ -24,6 +25,7 @@ from harness.production import Production
 from harness.services import free_port
 
 HOME, SECOND = settings.REGIONS[:2]
+TRAIL_RECORDS = 100
 Request = tuple[str, str, dict[str, Any]]
 
 
@@ -100,6 +102,34 @@ def history(options: Namespace) -> None:
                 exits = (1,) if name == "key safe-to-delete" else (0,)
                 ours = meridian(cluster, *name.split(), *words, exits=exits, says=verdicts.get(name, ""))
                 measure(options.turns, f"`{name}` with {records:,} records", ours, *floor)
+
+
+def twin(options: Namespace) -> None:
+    """`twin calls` and `twin lose` on many CloudTrail files, against parsing their JSON with jq."""
+    with running(settings.REGIONS[:2], flags=(), nodes=1) as cluster:
+        dice, folder = random.Random(options.seed), cluster.data_dir.parent
+        keys = [clients.multi_region_key(cluster, HOME, SECOND) for _ in range(20)]
+        clients.gateway(cluster, HOME).encrypt(KeyId=keys[0], Plaintext=b"x", EncryptionContext={"tenant": "TENANT"})
+        log = (cluster.data_dir / HOME / "node-1/data/audit/audit-1.jsonl").read_text()
+        template = next(line for line in log.splitlines() if '"TENANT"' in line)
+        event_id = json.loads(template)["eventID"]
+        meridian(cluster, "twin", "read", "--regions", f"{HOME},{SECOND}", "--output", file := folder / "a.twin")()
+        (trail := folder / "trail").mkdir()
+
+        def record() -> str:
+            text = template.replace(keys[0], dice.choice(keys)).replace("TENANT", f"t{dice.randrange(1000)}")
+            return text.replace(event_id, f"{dice.getrandbits(128):032x}")
+
+        for count in sizes(options, 300):
+            for number in range(count):
+                records = ",".join(record() for _ in range(TRAIL_RECORDS))
+                (trail / f"{number}.json.gz").write_bytes(gzip.compress(f'{{"Records":[{records}]}}'.encode(), 1))
+            parse = command("sh", "-c", f"zcat {shlex.quote(str(trail))}/* | jq '.Records | length'")
+            calls = meridian(cluster, "twin", "calls", file, trail)
+            measure(options.turns, f"`twin calls` with {count:,} files", calls, "zcat and jq", parse)
+            words = ["twin", "lose", HOME, file, "--allow-unchecked", "organization,quotas"]
+            lose = meridian(cluster, *words, exits=(0, 1), says=f"{count * TRAIL_RECORDS:,}")
+            measure(options.turns, f"`twin lose` with {count:,} files", lose, "jq", command("jq", "length", file))
 
 
 def seed_requests(dice: random.Random, count: int) -> tuple[str, list[list[Request]]]:
@@ -227,4 +257,4 @@ def fronts(options: Namespace) -> None:
             measure(options.turns, f"{count} requests for the console's first page", page, *floor)
 
 
-PARTS = (files, history, inventory, recovery, fronts)
+PARTS = (files, history, twin, inventory, recovery, fronts)

@@ -9,8 +9,6 @@ import time
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from speed.workflows import duration_s
-
 
 class Cost(NamedTuple):
     seconds: float
@@ -64,12 +62,22 @@ def command(*words: object, env: Mapping[str, str] | None = None, exits: tuple[i
     return run
 
 
+def duration_s(action: Callable[[], object]) -> float:
+    began = time.monotonic()
+    action()
+    return time.monotonic() - began
+
+
 def timed(action: Callable[[], object]) -> Job:
     return lambda: Cost(duration_s(action))
 
 
 def measure(turns: int, name: str, ours: Job, floor_name: str, floor: Job) -> None:
-    ROWS.append(Row(name, floor_name, [(floor(), ours()) for _ in range(turns)]))
+    add(name, floor_name, [(floor(), ours()) for _ in range(turns)])
+
+
+def add(name: str, floor_name: str, turns: list[tuple[Cost, Cost]]) -> None:
+    ROWS.append(Row(name, floor_name, turns))
     print(ROWS[-1].text())
 
 

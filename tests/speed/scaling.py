@@ -12,8 +12,9 @@ from argparse import Namespace
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
+from speed import ratios
 from speed.local import planned, processor_s
-from speed.workflows import duration_s
+from speed.ratios import Cost, duration_s
 
 from harness import clients, settings
 from harness.cluster import wait_until
@@ -23,16 +24,16 @@ from harness.traffic import Traffic
 Costs = dict[str, float]
 # Between two rotations, so that they share no message, and after the last one.
 PAUSE_S, TAIL_S = 2, 10
-START = "Start to the first key, s"
+START = "Start to the first key"
 RESET_PATHS = {"moto": "/moto-api/reset", "ministack": "/_ministack/reset"}
 
 
 def print_ratios(sides: str, turns: list[tuple[Costs, Costs]]) -> None:
     for name in turns[0][0]:
         pairs = [(first[name], second[name]) for first, second in turns]
-        ratios = [first / second for first, second in pairs]
+        each = [first / second for first, second in pairs]
         first, second = map(statistics.median, zip(*pairs, strict=True))
-        ratio = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+        ratio = f"{statistics.median(each):.2f} ({min(each):.2f} to {max(each):.2f})"
         print(f"{name}, {sides}: {first:,.2f} against {second:,.2f}, ratio {ratio}")
 
 
@@ -119,7 +120,7 @@ def emulator_costs(name: str, server: contextlib.AbstractContextManager[str], sa
         key = kms.create_key()["KeyMetadata"]["KeyId"]
         costs = {START: time.monotonic() - began}
         encrypt = functools.partial(kms.encrypt, KeyId=key, Plaintext=bytes(32))
-        costs["Encrypt with boto3, ms"] = 1000 * statistics.median(duration_s(encrypt) for _ in range(10 * samples))
+        costs["Encrypt with boto3"] = statistics.median(duration_s(encrypt) for _ in range(10 * samples))
 
         def reset_after(test: Callable[[], object]) -> float:
             test()
@@ -127,7 +128,7 @@ def emulator_costs(name: str, server: contextlib.AbstractContextManager[str], sa
 
         tests = {"CreateKey": kms.create_key, "CreateQueue": lambda: caller("sqs").create_queue(QueueName=unique())}
         for operation, test in tests.items():
-            costs[f"Reset after {operation}, ms"] = 1000 * statistics.median(reset_after(test) for _ in range(samples))
+            costs[f"Reset after {operation}"] = statistics.median(reset_after(test) for _ in range(samples))
         assert not kms.list_keys()["Keys"], "a key survived the reset"
         assert not caller("sqs").list_queues().get("QueueUrls"), "a queue survived the reset"
         return costs
@@ -140,13 +141,13 @@ def emulators(options: Namespace) -> None:
     for name in RESET_PATHS:
         install(name)
         measure = functools.partial(emulator_costs, name, samples=1 if options.short else 9)
-        turns, starts = [], []
+        turns = []
         for _ in range(options.turns):
             both, emulator = measure(behind_meridian(name)), measure(alone(name))
-            turns.append((both, emulator))
-            starts.append(({START: both[START]}, {START: max(emulator[START], cluster_start_s())}))
-        print_ratios(f"{name} behind Meridian against alone", turns)
-        print_ratios(f"{name} behind Meridian against the slower of the two alone", starts)
+            turns.append((emulator | {START: max(emulator[START], cluster_start_s())}, both))
+        for job in turns[0][0]:
+            floor = "the slower of the two alone" if job == START else f"{name} alone"
+            ratios.add(f"{job}, with {name}", floor, [(Cost(theirs[job]), Cost(ours[job])) for theirs, ours in turns])
 
 
 PARTS = (regions, emulators)

@@ -8,7 +8,7 @@ import tempfile
 import time
 from argparse import Namespace
 
-from speed.scaling import Costs, print_ratios
+from speed.ratios import Cost, measure
 
 from harness import settings
 from harness.services import install
@@ -27,7 +27,7 @@ def test(number):
 """
 
 
-def suite_costs(source: str, count: int, **variables: str) -> Costs:
+def suite_cost(source: str, count: int, **variables: str) -> Cost:
     """Includes the start of pytest, and that of the cluster."""
     with tempfile.TemporaryDirectory() as folder:
         pathlib.Path(folder, "test_suite.py").write_text(SUITE.format(source=source, count=count))
@@ -36,15 +36,15 @@ def suite_costs(source: str, count: int, **variables: str) -> Costs:
         began = time.monotonic()
         result = subprocess.run(command, cwd=folder, env=env | variables, capture_output=True, text=True, check=False)
         assert f"{count} passed" in result.stdout, result.stdout + result.stderr
-        return {f"{count:,} tests, s": time.monotonic() - began}
+        return Cost(time.monotonic() - began)
 
 
 def suite(options: Namespace) -> None:
     """Tests that each create a key, encrypt and decrypt: `@mock_kms` against moto's `@mock_aws`."""
     count, path = 3 if options.short else 1000, str(install("moto"))
-    ours = functools.partial(suite_costs, "pytest_meridian import mock_kms", count)
-    theirs = functools.partial(suite_costs, "moto import mock_aws", count, PYTHONPATH=path)
-    print_ratios("Meridian against moto", [(ours(), theirs()) for _ in range(options.turns)])
+    ours = functools.partial(suite_cost, "pytest_meridian import mock_kms", count)
+    theirs = functools.partial(suite_cost, "moto import mock_aws", count, PYTHONPATH=path)
+    measure(options.turns, f"{count:,} tests under `@mock_kms`", ours, "moto", theirs)
 
 
 PARTS = (suite,)

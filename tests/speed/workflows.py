@@ -10,9 +10,9 @@ import tempfile
 import time
 import urllib.request
 from argparse import Namespace
-from collections.abc import Callable
 
 from speed.local import planned, running
+from speed.ratios import duration_s, measure, timed
 
 from harness import clients, key_stop, programs, settings
 from harness.cluster import wait_until
@@ -20,12 +20,6 @@ from harness.services import ACCOUNT, Caller, Cloud, EmulatorProcess, sse
 from harness.watch import Watcher
 
 HOME = settings.REGIONS[0]
-
-
-def duration_s(action: Callable[[], object]) -> float:
-    began = time.monotonic()
-    action()
-    return time.monotonic() - began
 
 
 def report(what: str, times_s: list[float]) -> None:
@@ -99,13 +93,8 @@ def services(options: Namespace) -> None:
                 lambda: front.get_object(Bucket=bucket, Key="front")["Body"].read(),
             ),
         }
-        for name, pair in requests.items():
-            turns = [[duration_s(request) * 1000 for request in pair] for _ in range(50 * options.turns)]
-            alone_ms, total_ms = map(statistics.median, zip(*turns, strict=True))
-            print(
-                f"{name} of 1 KiB, median of {len(turns)}: {alone_ms:.1f} ms at MiniStack, "
-                f"{total_ms:.1f} ms through Meridian with SSE-KMS, {total_ms - alone_ms:.1f} ms added"
-            )
+        for name, (alone, ours) in requests.items():
+            measure(50 * options.turns, f"{name} of 1 KiB with SSE-KMS", timed(ours), "MiniStack alone", timed(alone))
 
 
 def stop(options: Namespace) -> None:
