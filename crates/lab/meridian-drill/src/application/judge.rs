@@ -208,12 +208,16 @@ impl RecordedRun<'_> {
         let ApplicationLog {
             restarts,
             checks,
-            samples,
+            all_samples,
             failover,
             ..
         } = self.application?;
         let commands = UserCommands {
-            probes: if self.plan.has_probe() { samples } else { &[] },
+            probes: if self.plan.has_probe() {
+                all_samples
+            } else {
+                &[]
+            },
             restarts,
             checks,
             failover: failover.as_ref(),

@@ -102,6 +102,9 @@ pub struct ApplicationLog {
     pub(super) has_no_probe: bool,
     #[serde(skip)]
     pub(super) samples: Vec<Sample>,
+    /// Also those from the drill's preparation, in which the application may fill a cache.
+    #[serde(skip)]
+    pub(super) all_samples: Vec<Sample>,
 }
 
 /// The time from the start of a failed probe to the end of the next successful one.
@@ -119,6 +122,7 @@ impl ApplicationLog {
     pub(super) fn new(probe: &str, samples: &[Sample], since_ms: u64, end_ms: u64) -> Self {
         let mut report = Self {
             probe: probe.to_owned(),
+            all_samples: samples.to_vec(),
             ..Self::default()
         };
         let samples: Vec<&Sample> = samples

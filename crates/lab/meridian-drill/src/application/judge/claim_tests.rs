@@ -374,7 +374,7 @@ impl Simulation {
                 restarts: self.restarts.clone(),
                 checks: self.checks.clone(),
                 returned: self.returned.clone(),
-                ..ApplicationLog::new("", &self.samples, 0, self.now_ms)
+                ..ApplicationLog::new("", &self.samples, 2_000, self.now_ms)
             }),
             evidence: Ok(&self.evidence),
             faults: &self.faults,
