@@ -194,6 +194,12 @@ impl Application {
         let serves_ms = observer.event("the application serves");
         let is_timed = plan.command.is_some() && plan.restart.is_none();
         application.start_ms = is_timed.then_some(serves_ms - from_ms);
+        // Otherwise the next requests could count as the first probe's.
+        let delay_ms = application
+            .evidence
+            .as_ref()
+            .map(|it| it.lock().max_delay_ms);
+        tokio::time::sleep(Duration::from_millis(delay_ms.unwrap_or(0) + 2)).await;
         if let Some(command) = &plan.check {
             let ran = application.run_check(command, limit).await;
             ran.map_err(|why| {

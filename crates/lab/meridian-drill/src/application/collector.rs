@@ -19,6 +19,9 @@ use super::{
 use crate::{ground::Ground, observer::Observer};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_STARTS: usize = 10;
+/// Well below the pause between two probes.
+const GOOD_ROUND_TRIP_MS: u64 = 20;
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Owns the recording and the tasks that work on it.
@@ -55,13 +58,19 @@ impl EvidenceCollector {
             started_ms: 0,
             turn: Default::default(),
         };
-        let asked_ms = observer.now_ms();
-        recording
-            .send(RecordingCommand::Start { aws_rules })
-            .await?;
-        recording.started_ms = observer.now_ms();
         let evidence = SharedEvidence::default();
-        evidence.lock().max_delay_ms = recording.started_ms - asked_ms + 1;
+        // The round trip limits how exact the requests' times are, and a busy machine stretches it.
+        for _ in 0..MAX_STARTS {
+            let asked_ms = observer.now_ms();
+            recording
+                .send(RecordingCommand::Start { aws_rules })
+                .await?;
+            recording.started_ms = observer.now_ms();
+            evidence.lock().max_delay_ms = recording.started_ms - asked_ms + 1;
+            if recording.started_ms - asked_ms < GOOD_ROUND_TRIP_MS {
+                break;
+            }
+        }
         let recording = Arc::new(recording);
         evidence.lock().is_shared = !ground.is_temporary();
         let report = control::report(dir).await.map_err(|it| it.explain())?;

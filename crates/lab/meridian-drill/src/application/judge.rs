@@ -173,7 +173,7 @@ impl RecordedRun<'_> {
                 "check": plan.check, "restart": plan.restart, "failover": plan.failover,
             },
             "application": self.application,
-            "samples": self.application.map(|it| &it.samples),
+            "samples": self.application.map(|it| &it.all_samples),
             "evidence": self.evidence.ok(),
             "faults": self.faults,
             "stalls": self.stalls,

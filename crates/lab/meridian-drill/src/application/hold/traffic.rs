@@ -106,13 +106,13 @@ impl<'a> HeldOutage<'a> {
         let evidence = self.evidence;
         let delay_ms = evidence.max_delay_ms;
         let first = evidence.first_probe.iter().map(|it| 0..=it.end);
-        let ready_ms = evidence.first_check.as_ref().map(|it| it.to_ms);
-        let ready_ms = ready_ms.or(evidence.first_probe.as_ref().map(|it| it.end));
+        let first_end_ms = evidence.first_probe.as_ref().map_or(0, |it| it.end);
         let probes = self.commands.probes.iter();
-        let probes = probes.filter(|it| Some(it.to_ms) > ready_ms);
-        let ends = probes
-            .clone()
-            .map(|it| it.error.is_none().then_some(it.to_ms));
+        let probes = probes.filter(|it| it.to_ms > first_end_ms);
+        // The first of them follows the first check without a pause.
+        let ready_ms = probes.clone().next();
+        let ready_ms = ready_ms.map(|it| first_end_ms.max(it.from_ms.saturating_sub(delay_ms + 2)));
+        let ends = probes.map(|it| it.error.is_none().then_some(it.to_ms));
         // A probe that fails, and a check, make requests that are neither usual nor a refill.
         let pairs = [ready_ms].into_iter().chain(ends.clone()).zip(ends);
         let undisturbed = pairs.filter_map(|(last_ms, next_ms)| {

@@ -709,7 +709,7 @@ fn the_data_of_the_probes_hides_no_setting_in_the_same_table() {
 
 #[test]
 fn uncached_requests_do_not_hide_a_cached_data_key() {
-    for (at_ms, refill_ms) in [(999, 3_000), (1_005, 1), (1_050, 3_000), (1_500, 3_000)] {
+    for (at_ms, refill_ms) in [(999, 3_000), (1_005, 1), (1_225, 3_000), (1_500, 3_000)] {
         let mut run = Simulation::run(Service {
             probed: Probed::Writes,
             ..correct()
