@@ -161,7 +161,9 @@ impl Application {
     /// A probe or a check that takes longer is waiting for the service, and so needs it.
     fn limit_without_service(&self) -> Time {
         let log = self.log.borrow();
-        let probe_ms = log.ended.last().map_or(0, |it| it.to_ms - it.from_ms);
+        // The last sample may be a restart's, which has no length.
+        let successes = log.ended.iter().filter(|it| it.error.is_none());
+        let probe_ms = successes.map(|it| it.to_ms - it.from_ms).max().unwrap_or(0);
         Time::from_ms(2 * self.check_ms.max(probe_ms) + CHECK_SLACK_MS)
     }
 

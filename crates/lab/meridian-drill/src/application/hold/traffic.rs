@@ -17,6 +17,7 @@ impl<'a> HeldOutage<'a> {
         let probes = self.commands.probes;
         let calm_ms = evidence.first_loss_ms();
         let initializing = self.initializing_jobs(calm_ms);
+        let warm_up = self.warm_up_jobs(calm_ms);
         let own = evidence.requests.of(RequestSource::Application);
         let before = own
             .clone()
@@ -51,6 +52,9 @@ impl<'a> HeldOutage<'a> {
                 && !(first_probe.is_some_and(|it| at_ms <= it.end) && initializing.contains(&job));
             let mut items = request.items.clone();
             items.retain(|it| !(may_be_data && evidence.is_own_data(*it)));
+            if warm_up.contains(&job) && first_probe.is_some_and(|it| at_ms <= it.end) {
+                items.retain(|it| !self.is_from_start(*it));
+            }
             let is_from_survivor = |it: &u64| evidence.history.is_from(*it, &loss.survivors);
             Some(KeyTraffic {
                 kind,
@@ -90,7 +94,7 @@ impl<'a> HeldOutage<'a> {
             let mut words = self.commands.read_once.iter();
             words.any(|word| is_named(job.name(), word))
         };
-        let [calm_counts, outage_counts] = self.probe_counts(loss);
+        let [calm_counts, outage_counts] = self.probe_counts(loss, &warm_up);
         CacheState::of(
             &Vec::from_iter(before.filter_map(traffic)),
             &Vec::from_iter(during.filter_map(traffic)),
@@ -102,10 +106,11 @@ impl<'a> HeldOutage<'a> {
 
     /// Counts each probe's uses of keys and reads of own data: in the lost Regions before the first
     /// outage, where the start counts for the first probe, and in the survivors during this one.
-    fn probe_counts(&self, loss: &RegionLoss) -> [ProbeCounts; 2] {
+    fn probe_counts(&self, loss: &RegionLoss, warm_up: &BTreeSet<KeyJob>) -> [ProbeCounts; 2] {
         let evidence = self.evidence;
         let delay_ms = evidence.max_delay_ms;
         let first = evidence.first_probe.iter().map(|it| 0..=it.end);
+        let serving_ms = evidence.first_probe.as_ref().map_or(0, |it| it.start);
         let first_end_ms = evidence.first_probe.as_ref().map_or(0, |it| it.end);
         let probes = self.commands.probes.iter();
         let probes = probes.filter(|it| it.to_ms > first_end_ms);
@@ -131,18 +136,49 @@ impl<'a> HeldOutage<'a> {
         ]
         .map(|(spans, is_lost)| {
             self.counts(&spans, |it| {
-                let target = &it.target;
-                // A parameter or a secret is a job of its own, so nothing else can hide it.
-                let is_stored = matches!(&*target.service, "s3" | "dynamodb");
-                let is_counted = (it.has_succeeded() || it.is_miss())
-                    && (uses_key(&target.operation) && !it.is_by_service
-                        || is_stored && target.reads_setting())
+                let is_warm_up = it.at_ms + 1 < serving_ms && warm_up.contains(&job_of(it));
+                let is_counted = may_hide_cache(it)
+                    && !is_warm_up
                     // Other items are followed one by one.
                     && it.items.iter().all(|it| evidence.is_own_data(*it))
-                    && loss.lost.contains(&target.region) == is_lost;
+                    && loss.lost.contains(&it.target.region) == is_lost;
                 is_counted.then_some(it.count)
             })
         })
+    }
+
+    /// Returns the jobs of a probe if the start has run just those, as a request to itself does.
+    /// Without a probe, the first rounds of every repeated job count as that.
+    fn warm_up_jobs(&self, calm_ms: u64) -> BTreeSet<KeyJob> {
+        let evidence = self.evidence;
+        let Some(first) = &evidence.first_probe else {
+            return BTreeSet::new();
+        };
+        let weight = |it: &UserRequest| {
+            let is_own = it.items.iter().all(|it| evidence.written.contains_key(it));
+            (may_hide_cache(it) && is_own).then_some(it.count)
+        };
+        if self.commands.probes.is_empty() {
+            let later = first.end + 1..=calm_ms;
+            return self.counts(&[later], weight).into_keys().collect();
+        }
+        let start_ms = first.start.saturating_sub(2);
+        let counts = self.counts(&[0..=start_ms, start_ms + 1..=first.end], weight);
+        let rounds = counts.iter().filter_map(|(job, counts)| match **counts {
+            [start, probe] if probe > 0 => {
+                Some((job, start.is_multiple_of(probe).then(|| start / probe)))
+            }
+            _ => None,
+        });
+        let distinct = BTreeSet::from_iter(rounds.clone().map(|it| it.1));
+        match distinct.len() == 1 && distinct.first() > Some(&Some(0)) {
+            true => rounds.map(|it| it.0.clone()).collect(),
+            false => BTreeSet::new(),
+        }
+    }
+
+    fn is_from_start(&self, item: u64) -> bool {
+        self.evidence.written.contains_key(&item) && !self.evidence.is_own_data(item)
     }
 
     /// Sums up the weights of the application's requests in each of these ascending spans.
@@ -191,6 +227,14 @@ impl<'a> HeldOutage<'a> {
         });
         counts.into_keys().collect()
     }
+}
+
+/// A parameter or a secret is a job of its own, so no other request can hide its cache.
+fn may_hide_cache(request: &UserRequest) -> bool {
+    let target = &request.target;
+    (request.has_succeeded() || request.is_miss())
+        && (uses_key(&target.operation) && !request.is_by_service
+            || matches!(&*target.service, "s3" | "dynamodb") && target.reads_setting())
 }
 
 pub(in crate::application) fn job_of(request: &UserRequest) -> KeyJob {

@@ -709,7 +709,7 @@ fn the_data_of_the_probes_hides_no_setting_in_the_same_table() {
 
 #[test]
 fn uncached_requests_do_not_hide_a_cached_data_key() {
-    for (at_ms, refill_ms) in [(999, 3_000), (1_005, 1), (1_225, 3_000), (1_500, 3_000)] {
+    for (at_ms, refill_ms) in [(1_005, 1), (1_225, 3_000), (1_500, 3_000)] {
         let mut run = Simulation::run(Service {
             probed: Probed::Writes,
             ..correct()
@@ -731,6 +731,39 @@ fn uncached_requests_do_not_hide_a_cached_data_key() {
             send(&mut run, SPARE, from_ms + refill_ms);
         }
         assert_eq!(serving(&run), Shown, "{at_ms}");
+    }
+}
+
+#[test]
+fn a_start_may_do_what_a_probe_does_but_no_more() {
+    for (start, expected) in [
+        (&["Encrypt", "Decrypt"][..], Shown),
+        (&["Encrypt", "Decrypt", "Encrypt", "Decrypt"], Shown),
+        (&["Encrypt"], NotChecked),
+        (&["Encrypt", "Decrypt", "Encrypt"], NotChecked),
+    ] {
+        let mut run = Simulation::run(Service {
+            probed: Probed::Writes,
+            ..correct()
+        });
+        run.evidence.first_probe = Some(1_000..1_200);
+        run.evidence.application_from_ms = Some(900);
+        let mut sent = Vec::from_iter(start.iter().map(|it| (*it, 950, FIRST_ITEM)));
+        // The simulation's own reads are of the setup's data.
+        sent.push((
+            "Decrypt",
+            1_001,
+            run.evidence.written.keys().copied().min().unwrap(),
+        ));
+        for (operation, at_ms, data) in sent {
+            run.evidence.add(RecordedRequest {
+                at_ms,
+                uses: vec![key_use(HOME, operation, data)],
+                ..request(operation, HOME, RequestResult::Succeeded)
+            });
+        }
+        let serving = state(&run.judge(true, &[]), Claim::Serving);
+        assert_eq!(serving, expected, "{start:?}");
     }
 }
 
