@@ -539,6 +539,8 @@ def test_a_drill_starts_the_emulator(emulator, tmp_path):
     flags += ["--emulator", emulator_command(emulator, tmp_path)]
     for flag, action in (("--setup", "setup"), ("--probe-command", "read")):
         flags += [flag, shlex.join(programs.python("documents.py", action, "documents"))]
+    # A quick drill without a check or a role cannot show these.
+    flags += ["--waive", "serving,earlier-data,permissions"]
     result = meridian("drill", "region-loss", *flags, env=programs.environment(tmp_path), timeout_s=280)
     assert json.loads(result.stdout)["passed"]
 
