@@ -748,6 +748,47 @@ def test_the_faults_of_a_wider_fixture_last_exactly_as_long_as_it_does(pytester,
     assert aws == [] and list(results.values()) == [None] * 7, results
 
 
+def test_the_faults_of_a_wider_block_outlast_its_first_test(pytester, aws):
+    pytester.makepyfile(
+        """
+        import boto3, pytest, unittest
+        from pytest_meridian import mock_kms
+
+        def check(chaos):
+            with pytest.raises(Exception, match="NotFound"):
+                boto3.client("kms", "us-east-1").list_keys()
+            boto3.client("kms", "us-east-1").list_aliases()
+            chaos.fail_calls("ListAliases", error="NotFoundException", may_miss=True)
+
+        @pytest.fixture(scope="class")
+        def outage():
+            with mock_kms() as kms:
+                kms.chaos.fail_calls("ListKeys", error="NotFoundException")
+                yield
+
+        class TestFixture:
+            @pytest.mark.parametrize("turn", range(2))
+            def test_fixture(self, outage, kms_chaos, turn):
+                check(kms_chaos)
+
+        @mock_kms
+        class Case(unittest.TestCase):
+            @classmethod
+            def setUpClass(cls):
+                cls.chaos = mock_kms.start().chaos
+                cls.addClassCleanup(mock_kms.stop)
+                cls.chaos.fail_calls("ListKeys", error="NotFoundException")
+
+            def test_first(self):
+                check(self.chaos)
+
+            test_second = test_first
+        """
+    )
+    results = failures(pytester)
+    assert aws == [] and list(results.values()) == [None] * 4, results
+
+
 def test_a_failover_from_the_tests_own_default_passes(pytester, aws):
     pytester.makepyfile(
         """

@@ -8,6 +8,7 @@ import pathlib
 import re
 import sys
 import tempfile
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import botocore.session
@@ -233,6 +234,22 @@ class Chaos:
         """The names of the nodes that are down, and the ids of the other active faults."""
         ids = [fault["id"] for fault in self._listed() if fault["active"] and fault["kind"] != "process"]
         return {*ids, *self._down_nodes()}
+
+    def undo_later_faults(self) -> Callable[[], None]:
+        """Returns a function that undoes what is injected from now on. Later tests rely on the present faults."""
+        kept = self.in_force() if self.fault_ids else set()
+
+        def undo() -> None:
+            if self.fault_ids:
+                self.undo_except(kept)
+
+        return undo
+
+    def undo_except(self, kept: set[int | str]) -> None:
+        if kept:
+            self.end(self.in_force() - kept)
+        else:
+            self.undo()
 
     def end(self, faults: set[int | str]) -> None:
         """Ends those of these that are still `in_force`."""

@@ -155,17 +155,17 @@ class MockKms:
 
     def _cover_run(self, run: Callable[..., Any]) -> Callable[..., Any]:
         def run_covered(case: Any, *args: Any, **kwargs: Any) -> Any:
-            case.addCleanup(end_test, self.is_open)
+            outer = Scope.current.clusters if Scope.current and self.is_open else []
+            case.addCleanup(end_test, [cluster.chaos.undo_later_faults() for cluster in outer])
             case._callTestMethod = functools.partial(call_and_check, case)
             return self._in_block(run)(case, *args, **kwargs)
 
-        def end_test(is_in_outer_block: bool) -> None:
+        def end_test(undos: list[Callable[[], None]]) -> None:
             with Scope.hold() as scope:
                 # A check at the end of the block would raise outside of the test, and end the whole run.
                 scope.forget_problems()
-                for cluster in scope.clusters:
-                    if is_in_outer_block and cluster.chaos.fault_ids:
-                        cluster.chaos.undo()
+                for undo in undos:
+                    undo()
 
         def call_and_check(case: Any, method: Callable[[], object]) -> None:
             type(case)._callTestMethod(case, method)

@@ -166,7 +166,7 @@ def _join(request: pytest.FixtureRequest, needs_cluster: bool = True) -> Scope:
         kms = mock_kms.source.enter(request.getfixturevalue("kms_account"), monkeypatch)
         if mock_kms.is_open:
             # No reset follows, because the block outlasts the test.
-            request.addfinalizer(lambda: kms.chaos.fault_ids and kms.chaos.undo())
+            request.addfinalizer(kms.chaos.undo_later_faults())
         return scope
     if scope.kind is ClusterKind.SHARED and not scope.clusters:
         request.node.stash[IS_JOIN_DUE] = False
@@ -184,10 +184,7 @@ def _join(request: pytest.FixtureRequest, needs_cluster: bool = True) -> Scope:
 
 def _undo(request: pytest.FixtureRequest, chaos: Chaos) -> None:
     """Later tests rely on the faults of wider fixtures."""
-    if kept := request.config.stash[WIDE_FIXTURES].faults():
-        chaos.end(chaos.in_force() - kept)
-    else:
-        chaos.undo()
+    chaos.undo_except(request.config.stash[WIDE_FIXTURES].faults())
 
 
 def _get_fixture(wide: WideFixtures, get: Callable[..., Any], request: Any, argname: str) -> Any:
@@ -286,11 +283,9 @@ def kms_chaos(request):
     """Faults of the test's cluster. Whatever the test breaks is whole again before the next test begins."""
     scope = _join(request)
     yield _LaterChaos(scope) if scope.kind is ClusterKind.OWN else scope.cluster().chaos
-    # The others are reset or deleted, unless a block outlasts the test.
+    # The others are reset or deleted, or `_join` sees to a block that outlasts the test.
     if scope.kind is ClusterKind.SHARED:
         _undo(request, scope.cluster().chaos)
-    elif mock_kms.is_open:
-        scope.cluster().chaos.undo()
 
 
 @pytest.fixture
