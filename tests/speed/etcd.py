@@ -31,14 +31,14 @@ def free_urls(count: int) -> list[str]:
 
 
 @contextlib.contextmanager
-def running():
+def running(*flags: str):
     """Yields a function from writers and seconds to puts in a second."""
     urls = free_urls(6)
     peers, fronts = urls[:3], urls[3:]
     members = ",".join(f"n{number}={peer}" for number, peer in enumerate(peers))
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as nodes:
         for number, (peer, front) in enumerate(zip(peers, fronts, strict=True)):
-            command = ["etcd", f"--name=n{number}", f"--initial-cluster={members}"]
+            command = ["etcd", f"--name=n{number}", f"--initial-cluster={members}", *flags]
             command += [f"--{flag}-peer-urls={peer}" for flag in ("listen", "initial-advertise")]
             command += [f"--{flag}-client-urls={front}" for flag in ("listen", "advertise")]
             node = subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
@@ -59,3 +59,9 @@ def running():
 
         leader()
         yield rate
+
+
+def start() -> None:
+    """Starts and ends three nodes. With the default timers, most of the time would be a random wait."""
+    with running("--heartbeat-interval=10", "--election-timeout=100"):
+        pass

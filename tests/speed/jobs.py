@@ -177,12 +177,6 @@ def inventory(options: Namespace) -> None:
 
 def recovery(options: Namespace) -> None:
     """Backups and `recover --rehearse` of two one-node Regions."""
-
-    @timed
-    def start_etcd() -> None:
-        with etcd.running():
-            pass
-
     with (
         tempfile.TemporaryDirectory() as folder,
         Production(pathlib.Path(folder), {HOME: 1, SECOND: 1}, binary=settings.BINARY, scheduled_backups=False) as site,
@@ -202,7 +196,8 @@ def recovery(options: Namespace) -> None:
             measure(options.turns, f"`backup create` with {count} keys", create, *pack)
             site.back_up(SECOND)
             rehearse = job(*site.recover_command(), "--rehearse")
-            measure(options.turns, f"`recover --rehearse` with {count} keys", rehearse, "etcd's start", start_etcd)
+            start = "etcd's start", timed(etcd.start)
+            measure(options.turns, f"`recover --rehearse` with {count} keys", rehearse, *start)
 
 
 @contextlib.contextmanager

@@ -1,18 +1,19 @@
 """Measures how long users wait for commands and features, one at a time and without other load."""
 
 import contextlib
-import functools
 import json
 import pathlib
-import statistics
+import shlex
+import shutil
 import subprocess
 import tempfile
 import time
 import urllib.request
 from argparse import Namespace
 
+from speed import etcd, jobs
 from speed.local import planned, running
-from speed.ratios import duration_s, measure, timed
+from speed.ratios import Cost, add, command, measure, timed
 
 from harness import clients, key_stop, programs, settings
 from harness.cluster import wait_until
@@ -22,21 +23,18 @@ from harness.watch import Watcher
 HOME = settings.REGIONS[0]
 
 
-def report(what: str, times_s: list[float]) -> None:
-    print(f"{what}: median {statistics.median(times_s):.3f} s, worst {max(times_s):.3f} s (runs: {len(times_s)})")
-
-
 def start(options: Namespace) -> None:
     """Start of three one-node Regions."""
-    times = []
-    for _ in range(options.turns):
+
+    def up() -> Cost:
         with planned(settings.REGIONS, nodes=1) as cluster:
-            times.append(duration_s(functools.partial(cluster.local, "up", "--nodes", 1, "--detach")))
-    report("`local up --nodes 1 --detach`", times)
+            return timed(lambda: cluster.local("up", "--nodes", 1, "--detach"))()
+
+    measure(options.turns, "`local up --nodes 1`", up, "etcd's start", timed(etcd.start))
 
 
 def reset(options: Namespace) -> None:
-    """Reset of three one-node Regions through the control API."""
+    """Reset of three one-node Regions through the control API, against a copy of their snapshot."""
     with running(settings.REGIONS, flags=(), nodes=1) as cluster:
         env, kms = cluster.env(), clients.gateway(cluster, HOME)
         headers = {"Authorization": f"Bearer {env['MERIDIAN_CONTROL_TOKEN']}"}
@@ -45,30 +43,44 @@ def reset(options: Namespace) -> None:
             request = urllib.request.Request(env["MERIDIAN_CONTROL_URL"] + path, headers=headers, method="POST")
             urllib.request.urlopen(request, timeout=120).close()
 
-        post("/v1/snapshot")
-        times = []
-        for _ in range(options.turns):
+        unchanged = timed(lambda: post("/v1/reset"))
+
+        def changed() -> Cost:
             kms.create_key()
-            times.append(duration_s(lambda: post("/v1/reset")))
+            cost = unchanged()
             assert not kms.list_keys()["Keys"], "a key survived the reset"
-        report("POST /v1/reset", times)
-        post("/v1/reset")
-        report("The same with nothing to undo", [duration_s(lambda: post("/v1/reset")) for _ in range(options.turns)])
+            return cost
+
+        post("/v1/snapshot")
+        copy = "cp -a", command("cp", "-a", cluster.data_dir / "snapshot", cluster.data_dir.parent)
+        measure(options.turns, "A reset after CreateKey", changed, *copy)
+        unchanged()
+        measure(options.turns, "A reset with nothing to undo", unchanged, *copy)
 
 
 def apptest(_: Namespace) -> None:
-    """`meridian test` on a correct boto3 program that runs for two seconds."""
-    command = [str(settings.BINARY), "test", "--state", "state", "--must-survive", "region-loss"]
-    command += ["--setup", programs.notes("setup"), "--check", programs.notes("check"), "--"]
-    command += ["sh", "-c", f"sleep 2 & {programs.notes('run')} && wait"]
+    """`meridian test` on a correct boto3 program that runs for two seconds, against the same runs without faults."""
     with tempfile.TemporaryDirectory() as folder:
-        env = programs.environment(pathlib.Path(folder))
-        for jobs in (1, 4):
-            words = [*command[:2], f"--jobs={jobs}", *command[2:]]
-            began = time.monotonic()
-            result = subprocess.run(words, cwd=folder, env=env, capture_output=True, text=True, check=False)
-            assert result.returncode == 0, result.stdout + result.stderr
-            print(f"`meridian test --jobs {jobs}` with a setup and a check: {time.monotonic() - began:.1f} s")
+        env, log = programs.environment(pathlib.Path(folder)), pathlib.Path(folder, "runs")
+
+        def script(action: str, pause_s: int = 0) -> list[str]:
+            noted = f"echo {action} >> {shlex.quote(str(log))}"
+            return ["sh", "-c", f"{noted}; sleep {pause_s} & {programs.notes(action)} && wait"]
+
+        def run(words: list[str], **variables: str) -> Cost:
+            return command("env", f"--chdir={folder}", *words, env=env | variables)()
+
+        scripts = {"setup": script("setup"), "run": script("run", 2), "check": script("check")}
+        with running(settings.REGIONS, flags=(), nodes=1) as cluster:
+            alone_s = {action: run(words, **cluster.env()).seconds for action, words in scripts.items()}
+        shutil.rmtree(pathlib.Path(folder, "state"))
+        flags = ["--state", "state", "--must-survive", "region-loss"]
+        flags += ["--setup", shlex.join(scripts["setup"]), "--check", shlex.join(scripts["check"])]
+        for count in (1, 4):
+            log.unlink()
+            ours = run([str(settings.BINARY), "test", f"--jobs={count}", *flags, "--", *scripts["run"]])
+            floor = Cost(sum(alone_s[action] for action in log.read_text().split()))
+            add(f"`meridian test --jobs {count}`", "the program's runs, one by one", [(floor, ours)])
 
 
 def services(options: Namespace) -> None:
@@ -101,13 +113,24 @@ def stop(options: Namespace) -> None:
     """`key stop` in three Regions of three nodes."""
     with running(settings.REGIONS) as cluster:
         key = clients.multi_region_key(cluster, *settings.REGIONS)
-        times = []
-        for _ in range(options.turns):
-            times.append(duration_s(lambda: key_stop.confirmed(cluster, "stop", key)))
+        key_id = {"KeyId": key}
+
+        def in_each_region(operation: str) -> Cost:
+            return jobs.curl(cluster, [(region, operation, key_id) for region in settings.REGIONS])()
+
+        def disable() -> Cost:
+            cost = in_each_region("DisableKey")
+            in_each_region("EnableKey")
+            return cost
+
+        def stop_and_resume() -> Cost:
+            cost = timed(lambda: key_stop.confirmed(cluster, "stop", key))()
             for region in settings.REGIONS:
                 assert key_stop.try_key(clients.gateway(cluster, region), key) == "DisabledException"
             key_stop.confirmed(cluster, "resume", key)
-        report("`key stop`, until every Region has confirmed", times)
+            return cost
+
+        measure(options.turns, "`key stop`", stop_and_resume, "curl's DisableKey in each Region", disable)
 
 
 def alert(options: Namespace) -> None:
@@ -119,16 +142,24 @@ def alert(options: Namespace) -> None:
         rules.write_text(json.dumps([{"Name": "used", "EventPattern": {"detail": {"eventName": ["Encrypt"]}}}]))
         with Watcher(cluster, folder, "--rules", rules) as watcher:
 
-            def request_and_wait() -> None:
-                request = kms.encrypt(KeyId=key, Plaintext=b"x")["ResponseMetadata"]["RequestId"]
-                wait_until(lambda: request in str(watcher.alerts()), "the alert arrives", every_s=0.005)
+            def request() -> str:
+                return str(kms.encrypt(KeyId=key, Plaintext=b"x")["ResponseMetadata"]["RequestId"])
 
-            times, count = [], 3 * options.turns
+            def until_alert() -> None:
+                sent = request()
+                wait_until(lambda: sent in str(watcher.alerts()), "the alert arrives", every_s=0.005)
+
+            def until_found() -> None:
+                logs = cluster.data_dir.glob(f"{HOME}/*/data/audit/*.jsonl")
+                subprocess.run(["grep", "-qF", request(), *logs], check=True)
+
+            turns, count = [], 3 * options.turns
             for number in range(count):
+                floor = timed(until_found)()
                 # Different pauses spread the requests over the watcher's polling interval.
                 time.sleep(number / count)
-                times.append(duration_s(request_and_wait))
-            report("Encrypt to its alert on standard output", times)
+                turns.append((floor, timed(until_alert)()))
+            add("Encrypt to its alert from `audit watch`", "Encrypt and grep", turns)
 
 
 PARTS = (start, reset, apptest, services, stop, alert)
