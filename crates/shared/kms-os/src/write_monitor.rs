@@ -2,8 +2,7 @@
 
 use parking_lot::Mutex;
 use std::{
-    fs, io,
-    os::unix::fs::MetadataExt,
+    io,
     path::Path,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     thread,
@@ -112,8 +111,8 @@ impl WriteMonitor {
 
 /// Checks that `path` still names the open file with this inode.
 pub fn check_linked(path: &Path, inode: u64) -> Option<WriteFault> {
-    match fs::metadata(path) {
-        Ok(found) => (found.ino() != inode).then_some(WriteFault::Missing),
+    match crate::platform::inode_at(path) {
+        Ok(found) => (found != inode).then_some(WriteFault::Missing),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Some(WriteFault::Missing),
         Err(_) => Some(WriteFault::Failed),
     }
@@ -122,6 +121,7 @@ pub fn check_linked(path: &Path, inode: u64) -> Option<WriteFault> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::{fs, os::unix::fs::MetadataExt};
 
     #[tokio::test(start_paused = true)]
     async fn a_stall_shows_during_the_write_and_until_a_fast_one() {

@@ -3,6 +3,7 @@
 pub mod mounts;
 
 use rustix::{
+    fs::{AtFlags, CWD, StatxFlags, statx},
     process::{DumpableBehavior, Pid, set_dumpable_behavior},
     thread::set_current_timer_slack,
     time::{ClockId, clock_gettime},
@@ -35,6 +36,12 @@ pub fn prepare_process() {}
 /// A monotonic clock that keeps running while the machine is suspended, as leases require.
 pub fn since_boot() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
+}
+
+/// Returns a file's inode without reading its times. Once they are read, the kernel dates the next
+/// write precisely, and that can add a write of the inode to every `fdatasync`.
+pub fn inode_at(path: &Path) -> io::Result<u64> {
+    Ok(statx(CWD, path, AtFlags::empty(), StatxFlags::INO)?.stx_ino)
 }
 
 /// Raises the niceness of the calling thread.

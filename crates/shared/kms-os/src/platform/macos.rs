@@ -38,6 +38,10 @@ pub fn since_boot() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
 }
 
+pub fn inode_at(path: &Path) -> io::Result<u64> {
+    Ok(fs::metadata(path)?.ino())
+}
+
 pub fn lower_thread_priority(_steps: u8) -> io::Result<()> {
     unsupported("niceness applies to whole processes")
 }
