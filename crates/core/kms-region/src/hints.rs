@@ -7,14 +7,17 @@ use crate::{Message, context::Context, iam};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Hints {
-    /// One moment for all peers, so that the process wakes once.
+    /// The same moment in all Regions, so that a process wakes once for all the hints that it sends
+    /// and receives.
     next_at: Timestamp,
 }
 
 impl Hints {
     /// A new leader begins with pulls, which show as well that it is there.
     pub(crate) fn new(cx: &Context) -> Self {
-        let next_at = cx.now.plus_millis(cx.config.hint_ms);
+        let period_ms = cx.config.hint_ms;
+        let past_ms = cx.now.as_millis().checked_rem(period_ms).unwrap_or(0);
+        let next_at = cx.now.plus_millis(period_ms - past_ms);
         Self { next_at }
     }
 

@@ -72,3 +72,17 @@ fn a_peer_that_hints_and_does_not_hear_raises_the_alarm() {
     let mut alarms = world.alarms.iter();
     assert!(alarms.any(|(at, alarm)| *at == region("a") && is_of_b(alarm)));
 }
+
+#[test]
+fn regions_that_start_apart_hint_at_the_same_moment() {
+    let mut world = quiet(World::replicated(&["a", "b", "w"]));
+    world.settle(400);
+    world.restart("b");
+    let mut world = quiet(world);
+    let mut counts = Vec::new();
+    for _ in 0..Config::default().hint_ms / 50 {
+        world.settle(50);
+        counts.extend(world.delivered.remove("hint"));
+    }
+    assert_eq!(counts, [6]);
+}
