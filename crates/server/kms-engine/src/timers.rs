@@ -54,6 +54,9 @@ pub async fn run(
     let mut ticks = DirectoryTicks::new(INTERVAL);
     let mut after = None;
     let rounds = async {
+        // A new Region would waste its first tick, and share the identity key only at the next.
+        let mut applied = group.watch_applied();
+        drop(applied.wait_for(|it| it.state.is_bootstrapped()).await);
         loop {
             ticks.tick(&group).await;
             group.until_leader().await;
