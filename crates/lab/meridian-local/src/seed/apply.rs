@@ -35,6 +35,7 @@ impl Seed {
             account,
             dir,
             cluster,
+            clients: Default::default(),
         };
         let records = record::read_all(dir)?;
         let mut entries = entries::list(&self.keys, account, &home.name).map_err(refused)?;

@@ -18,7 +18,8 @@ use crate::{error::Error, layout::DataDir};
 
 /// How long a replica may take to be enabled.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL: Duration = Duration::from_millis(100);
+const FIRST_POLL: Duration = Duration::from_millis(5);
+const MAX_POLL: Duration = Duration::from_millis(100);
 
 impl Seeder<'_> {
     pub(super) async fn execute(&self, plan: SeedPlan<'_>) -> Result<(), Error> {
@@ -49,7 +50,7 @@ impl Seeder<'_> {
                 Ok(key) => record.id = key.key_id,
                 Err(error) => return warn_or_fail(&plan, error).map(|()| None),
             }
-            self.save(&record, plan.replaces.take())?;
+            self.save(record.clone(), plan.replaces.take()).await?;
             plan.record.id = record.id;
         }
         Ok(Some(plan))
@@ -61,7 +62,7 @@ impl Seeder<'_> {
                 return warn_or_fail(&plan, error);
             }
         }
-        self.save(&plan.record, plan.replaces)
+        self.save(plan.record, plan.replaces).await
     }
 
     async fn change(&self, plan: &KeyPlan<'_>, change: &KeyChange<'_>) -> Result<(), CallFailure> {
@@ -137,10 +138,15 @@ impl Seeder<'_> {
         }
     }
 
-    fn save(&self, record: &SeedRecord, replaces: Option<String>) -> Result<(), Error> {
-        record.save(self.dir)?;
-        let earlier = replaces.filter(|file| *file != record.file());
-        earlier.map_or(Ok(()), |file| record::remove(self.dir, &file))
+    /// On another thread, so that the other entries' requests go on during its fsyncs.
+    async fn save(&self, record: SeedRecord, replaces: Option<String>) -> Result<(), Error> {
+        let dir = self.dir.clone();
+        let saving = tokio::task::spawn_blocking(move || {
+            record.save(&dir)?;
+            let earlier = replaces.filter(|file| *file != record.file());
+            earlier.map_or(Ok(()), |file| record::remove(&dir, &file))
+        });
+        saving.await.unwrap_or(Err(Error::Interrupted))
     }
 }
 
@@ -216,13 +222,15 @@ fn warn_or_fail(plan: &KeyPlan<'_>, error: CallFailure) -> Result<(), Error> {
 
 async fn await_replica(kms: &KmsClient, id: &str) -> Result<(), CallFailure> {
     let waits = async {
+        let mut pause = FIRST_POLL;
         // It is not found until the Region has the key's record. A client may have disabled it.
         while !kms
             .describe_key(id)
             .await
             .is_ok_and(|key| key.key_state != "Creating")
         {
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(pause).await;
+            pause = MAX_POLL.min(pause * 2);
         }
     };
     let late = |_| CallFailure {

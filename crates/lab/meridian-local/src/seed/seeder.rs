@@ -3,7 +3,8 @@
 use futures::{StreamExt, stream};
 use kms_client::{CallFailure, KmsClient};
 use kms_types::Region;
-use std::time::Duration;
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     client::client_as,
@@ -20,11 +21,15 @@ pub(super) struct Seeder<'a> {
     pub account: &'a str,
     pub dir: &'a DataDir,
     pub cluster: &'a Cluster,
+    /// Each keeps its connections.
+    pub clients: Mutex<BTreeMap<Region, KmsClient>>,
 }
 
 impl Seeder<'_> {
     pub(super) fn client(&self, region: &Region) -> KmsClient {
-        client_as(self.account, &self.cluster.endpoint(), region, CALL_TIMEOUT)
+        let new = || client_as(self.account, &self.cluster.endpoint(), region, CALL_TIMEOUT);
+        let mut clients = self.clients.lock();
+        clients.entry(region.clone()).or_insert_with(new).clone()
     }
 }
 
