@@ -6,7 +6,10 @@ import pathlib
 import socket
 import subprocess
 import tempfile
+import time
 import urllib.request
+
+from speed.ratios import Cost
 
 from harness.cluster import wait_until
 
@@ -31,10 +34,10 @@ def free_urls(count: int) -> list[str]:
 
 
 @contextlib.contextmanager
-def running(*flags: str):
+def running(*flags: str, size: int = 3):
     """Yields a function from writers and seconds to puts in a second."""
-    urls = free_urls(6)
-    peers, fronts = urls[:3], urls[3:]
+    urls = free_urls(2 * size)
+    peers, fronts = urls[:size], urls[size:]
     members = ",".join(f"n{number}={peer}" for number, peer in enumerate(peers))
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as nodes:
         for number, (peer, front) in enumerate(zip(peers, fronts, strict=True)):
@@ -61,7 +64,8 @@ def running(*flags: str):
         yield rate
 
 
-def start() -> None:
-    """Starts and ends three nodes. With the default timers, most of the time would be a random wait."""
-    with running("--heartbeat-interval=10", "--election-timeout=100"):
-        pass
+def start() -> Cost:
+    """Until one node leads. With peers or the default timers, most of that would be a random wait."""
+    began = time.monotonic()
+    with running("--heartbeat-interval=10", "--election-timeout=100", size=1):
+        return Cost(time.monotonic() - began)

@@ -15,6 +15,7 @@ from argparse import Namespace
 from collections.abc import Iterator
 from typing import Any
 
+from botocore.exceptions import ClientError
 from speed import etcd, wrk
 from speed.local import planned, running
 from speed.ratios import Cost, Job, command, measure, timed
@@ -22,10 +23,13 @@ from speed.ratios import Cost, Job, command, measure, timed
 from harness import clients, settings
 from harness.cluster import Cluster, wait_until
 from harness.production import Production
-from harness.services import free_port
+from harness.services import allow, free_port, policy
 
 HOME, SECOND = settings.REGIONS[:2]
 TRAIL_RECORDS = 100
+# More than a node remembers when it groups equal records.
+TENANTS = 5_000
+DENY_ENCRYPT = {"Effect": "Deny", "Principal": "*", "Action": "kms:Encrypt", "Resource": "*"}
 Request = tuple[str, str, dict[str, Any]]
 
 
@@ -77,30 +81,36 @@ def history(options: Namespace) -> None:
     with running(settings.REGIONS, nodes=1) as cluster:
         kms, dice = clients.gateway(cluster, HOME), random.Random(options.seed)
         keys = [clients.multi_region_key(cluster, HOME, SECOND) for _ in range(10)]
-        contexts = [{"tenant": f"t{dice.randrange(10**6)}"} for _ in range(200)]
+        contexts = [{"tenant": f"t{dice.randrange(10**6)}"} for _ in range(TENANTS)]
         members = {"Plaintext": wrk.PLAINTEXT}
         load = [("Encrypt", members | {"KeyId": dice.choice(keys), "EncryptionContext": it}) for it in contexts]
-        kms.encrypt(KeyId=keys[0], Plaintext=b"x")
+        api = cluster.nodes(HOME)[0]["api"]
+        script = wrk.ROUND_ROBIN % ",".join(json.dumps(wrk.signed(api, *call)) for call in load)
+        created = kms.create_key(MultiRegion=True, Policy=policy(DENY_ENCRYPT, allow(settings.ACCOUNT, "*")))
+        denied = created["KeyMetadata"]["KeyId"]
+        kms.replicate_key(KeyId=denied, ReplicaRegion=SECOND, Policy=kms.get_key_policy(KeyId=denied)["Policy"])
+        with contextlib.suppress(ClientError):
+            kms.encrypt(KeyId=denied, Plaintext=b"x")
         log, records = shlex.quote(str(cluster.data_dir / HOME / "node-1/data/audit")), 0
         for wanted in sizes(options, 100_000):
             while records < wanted:
-                records += wrk.run(cluster.nodes(HOME)[0]["api"], load, 64, 1).served
+                records += wrk.run_script(api, script, 64, 1).served
             cluster.settle()
             read = f"zstdcat --force --quiet {log}/*.jsonl*"
             hashing = "zstdcat and openssl dgst", command("sh", "-c", f"{read} | openssl dgst -sha256")
             search = "zstdcat and grep", command("sh", "-c", f"{read} | grep -c {keys[0]}")
-            for name, words, floor in [
-                ("audit verify", [], hashing),
-                ("audit who", [keys[0]], search),
-                ("audit denied", [], search),
-                ("audit tail", ["--context", f"tenant={contexts[0]['tenant']}"], search),
-                ("key safe-to-delete", [keys[0]], search),
-                ("status --if-lost", [HOME], search),
+            # Each of the records is a use of a replicated key.
+            many = rf"[1-9][\d,]{{{len(str(records)) - 2},}}"
+            for name, words, floor, says in [
+                ("audit verify", [], hashing, rf"{HOME}-1: ({many}) of \1 records match"),
+                ("audit who", [keys[0]], search, r"Encrypt [1-9]"),
+                ("audit denied", [], search, denied),
+                ("audit tail", ["--context", f"tenant={contexts[0]['tenant']}"], search, str(load[0][1]["KeyId"])),
+                ("key safe-to-delete", [keys[0]], search, "the key is in use"),
+                ("status --if-lost", [HOME], search, f"{many} would succeed"),
             ]:
-                # Each of the records is a use of a replicated key.
-                verdicts = {"key safe-to-delete": "the key is in use", "status --if-lost": r"\d would succeed"}
                 exits = (1,) if name == "key safe-to-delete" else (0,)
-                ours = meridian(cluster, *name.split(), *words, exits=exits, says=verdicts.get(name, ""))
+                ours = meridian(cluster, *name.split(), *words, exits=exits, says=says)
                 measure(options.turns, f"`{name}` with {records:,} records", ours, *floor)
 
 
@@ -151,27 +161,29 @@ def inventory(options: Namespace) -> None:
         ids = [members["KeyId"] for _, _, members in phases[1]]
 
         def by_script(phases: list[list[Request]] = phases) -> Cost:
-            with running(settings.REGIONS, flags=(), nodes=1) as cluster:
-                return Cost(sum(curl(cluster, it)().seconds for it in phases))
-
-        def start_s(seed: str | None) -> float:
             with planned(settings.REGIONS, nodes=1) as cluster:
-                (path := cluster.data_dir.with_name("seed.toml")).write_text(seed or "")
-                return timed(lambda: cluster.up(*(["--seed", path] if seed else [])))().seconds
+                return Cost(timed(cluster.up)().seconds + sum(curl(cluster, it)().seconds for it in phases))
 
-        def by_seed(seed: str = seed) -> Cost:
-            return Cost(start_s(seed) - start_s(None))
+        def by_seed(seed: str = seed, last: str = ids[-1]) -> Cost:
+            with planned(settings.REGIONS, nodes=1) as cluster:
+                (path := cluster.data_dir.with_name("seed.toml")).write_text(seed)
+                cost = timed(lambda: cluster.up("--seed", path))()
+                assert clients.key_state(clients.gateway(cluster, SECOND), f"alias/{last}") == "Enabled"
+                return cost
 
-        measure(options.turns, f"What a seed of {count} keys adds to `local up`", by_seed, "curl", by_script)
+        measure(options.turns, f"`local up` with a seed of {count} keys", by_seed, "`local up` and curl", by_script)
         with running(settings.REGIONS, flags=(), nodes=1) as cluster:
             for phase in phases:
                 curl(cluster, phase)()
             cluster.settle()
             compared = ["GetKeyPolicy", "ListResourceTags", "ListGrants"]
-            for name, operations in [("key list", []), ("key diff --all", compared)]:
+            for name, operations, says in [
+                ("key list", [], rf"{max(ids)} +Enabled"),
+                ("key diff --all", compared, rf"keys compared: {count}\."),
+            ]:
                 each = itertools.product((HOME, SECOND), ["DescribeKey", *operations], ids)
                 reads = [(region, operation, {"KeyId": key}) for region, operation, key in each]
-                ours_job = meridian(cluster, *name.split())
+                ours_job = meridian(cluster, *name.split(), says=says)
                 measure(options.turns, f"`{name}` with {count} keys", ours_job, "curl", curl(cluster, reads))
 
 
@@ -196,8 +208,7 @@ def recovery(options: Namespace) -> None:
             measure(options.turns, f"`backup create` with {count} keys", create, *pack)
             site.back_up(SECOND)
             rehearse = job(*site.recover_command(), "--rehearse")
-            start = "etcd's start", timed(etcd.start)
-            measure(options.turns, f"`recover --rehearse` with {count} keys", rehearse, *start)
+            measure(options.turns, f"`recover --rehearse` with {count} keys", rehearse, "etcd's start", etcd.start)
 
 
 @contextlib.contextmanager

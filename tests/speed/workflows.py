@@ -30,7 +30,7 @@ def start(options: Namespace) -> None:
         with planned(settings.REGIONS, nodes=1) as cluster:
             return timed(lambda: cluster.local("up", "--nodes", 1, "--detach"))()
 
-    measure(options.turns, "`local up --nodes 1`", up, "etcd's start", timed(etcd.start))
+    measure(options.turns, "`local up --nodes 1`", up, "etcd's start", etcd.start)
 
 
 def reset(options: Namespace) -> None:
@@ -60,8 +60,9 @@ def reset(options: Namespace) -> None:
 
 def apptest(_: Namespace) -> None:
     """`meridian test` on a correct boto3 program that runs for two seconds, against the same runs without faults."""
-    with tempfile.TemporaryDirectory() as folder:
-        env, log = programs.environment(pathlib.Path(folder)), pathlib.Path(folder, "runs")
+    # The test undoes what a run writes to its own directories.
+    with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory(dir="/dev/shm") as outside:
+        env, log = programs.environment(pathlib.Path(folder)), pathlib.Path(outside, "runs")
 
         def script(action: str, pause_s: int = 0) -> list[str]:
             noted = f"echo {action} >> {shlex.quote(str(log))}"
@@ -79,8 +80,8 @@ def apptest(_: Namespace) -> None:
         for count in (1, 4):
             log.unlink()
             ours = run([str(settings.BINARY), "test", f"--jobs={count}", *flags, "--", *scripts["run"]])
-            floor = Cost(sum(alone_s[action] for action in log.read_text().split()))
-            add(f"`meridian test --jobs {count}`", "the program's runs, one by one", [(floor, ours)])
+            floor = Cost(sum(alone_s[action] for action in log.read_text().split()) / count)
+            add(f"`meridian test --jobs {count}`", f"the program's runs, {count} at a time", [(floor, ours)])
 
 
 def services(options: Namespace) -> None:
