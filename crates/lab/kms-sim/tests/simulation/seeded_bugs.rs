@@ -195,7 +195,7 @@ bugs! {
     keep_torn_tail: "KeepTornTail", 6, TORN;
     ignore_truncation: "IgnoreTruncation", 27, OVERTAKEN;
     trust_stored_state: "TrustStoredState", 5, ORDINARY;
-    purge_before_durable: "PurgeBeforeDurable", 92, POWER_CUTS;
+    purge_before_durable: "PurgeBeforeDurable", 129, POWER_CUTS;
     read_locally: "ReadLocally", 1, CROWDED;
     leader_reads_locally: "LeaderReadsLocally", 1, PAUSED;
     share_confirmation: "ShareConfirmation", 22, DELAYED;
