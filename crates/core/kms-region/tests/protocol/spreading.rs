@@ -1,6 +1,6 @@
 //! Rules 5 and 10 with many Regions and keys: records travel once, and digests hide none.
 
-use kms_region::{Force, Input, Message, PromoteScope};
+use kms_region::{Config, Force, Input, Message, PromoteScope};
 use kms_state::{
     Command, ControlRecord, DirectoryChange, Level, RecordError, ReplicaSeed, State, encode,
 };
@@ -88,14 +88,20 @@ fn a_new_leader_pulls_only_what_it_has_missed() {
         world.settle(3_000);
     }
     assert_eq!(world.committed_copies, 0);
-    world.stop("c");
-    touch(&mut world, "a", &key_id());
-    world.settle(1_000);
-    world.committed_copies = 0;
-    world.restart("c");
-    world.settle(3_000);
-    world.assert_converged();
-    assert!(world.committed_copies < FIVE.len());
+    // A hint that crosses the first pull causes a second one.
+    for (after_hints_ms, pulls) in [(50, 1), (0, 2)] {
+        world.stop("c");
+        touch(&mut world, "a", &key_id());
+        world.settle(1_000);
+        while world.now.as_millis() % Config::default().hint_ms != after_hints_ms {
+            world.settle(1);
+        }
+        world.committed_copies = 0;
+        world.restart("c");
+        world.settle(3_000);
+        world.assert_converged();
+        assert_eq!(world.committed_copies, pulls * (FIVE.len() - 1));
+    }
 }
 
 #[test]
