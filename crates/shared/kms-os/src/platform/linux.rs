@@ -4,6 +4,7 @@ pub mod mounts;
 
 use rustix::{
     fs::{AtFlags, CWD, StatxFlags, statx},
+    io::Errno,
     process::{DumpableBehavior, Pid, set_dumpable_behavior},
     thread::set_current_timer_slack,
     time::{ClockId, clock_gettime},
@@ -18,6 +19,7 @@ use std::{
         linux::net::SocketAddrExt,
         unix::{
             ffi::OsStrExt,
+            fs::MetadataExt,
             net::{SocketAddr, UnixListener},
         },
     },
@@ -41,7 +43,11 @@ pub fn since_boot() -> Duration {
 /// Returns a file's inode without reading its times. Once they are read, the kernel dates the next
 /// write precisely, and that can add a write of the inode to every `fdatasync`.
 pub fn inode_at(path: &Path) -> io::Result<u64> {
-    Ok(statx(CWD, path, AtFlags::empty(), StatxFlags::INO)?.stx_ino)
+    match statx(CWD, path, AtFlags::empty(), StatxFlags::INO) {
+        // As under WSL 1 and older seccomp profiles.
+        Err(Errno::NOSYS) => Ok(fs::metadata(path)?.ino()),
+        found => Ok(found?.stx_ino),
+    }
 }
 
 /// Raises the niceness of the calling thread.
