@@ -4,7 +4,7 @@ use memchr::memmem::Finder;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{
-    collections::{HashMap, hash_map::Entry},
+    collections::{BTreeMap, HashMap, hash_map::Entry},
     sync::LazyLock,
 };
 
@@ -88,6 +88,7 @@ impl<'a> Grouper<'a> {
     /// Adds one line of an audit log. Returns `false` if it is not a record.
     pub fn add_line(&mut self, line: &[u8]) -> bool {
         let text = lasting_text(line);
+        let text = text.map(|it| without_untested_values(&it, self.tested).unwrap_or(it));
         if let Some(known) = text.as_ref().and_then(|it| self.known_lines.get(it)) {
             known
                 .iter()
@@ -167,6 +168,22 @@ fn lasting_text(line: &[u8]) -> Option<Vec<u8>> {
     }
     text.extend(rest);
     Some(text)
+}
+
+/// Empties the values of a record's encryption context that nothing tests, such as an object's
+/// name. Returns `None` without a context, and for one with escapes.
+fn without_untested_values(text: &[u8], tested: &Tested) -> Option<Vec<u8>> {
+    static MEMBER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(r#""encryptionContext":"#));
+    let (before, rest) = text.split_at_checked(MEMBER.find(text)? + MEMBER.needle().len())?;
+    let mut objects = serde_json::Deserializer::from_slice(rest).into_iter();
+    let mut context: BTreeMap<&str, &str> = objects.next()?.ok()?;
+    for (name, value) in &mut context {
+        if !tested.may_test_value(name, value) {
+            *value = "";
+        }
+    }
+    let context = serde_json::to_vec(&context).ok()?;
+    Some([before, &context, rest.get(objects.byte_offset()..)?].concat())
 }
 
 fn requests(record: &Record) -> Vec<Request> {
@@ -271,6 +288,42 @@ mod tests {
             prop_assert!(one.is_some() || names[0] != "tenant");
             prop_assert!(one.is_none() || (one == other) == (parsed[0] == parsed[1]));
         }
+
+        #[test]
+        fn known_lines_change_no_group(
+            pairs in prop::collection::vec(
+                (
+                    prop::sample::select(vec!["tenant", "Tenant", "object", "encryptionContext"]),
+                    prop::sample::select(vec!["", "a", "b", r"\u0061", "arn:a", "arn:b"]),
+                ),
+                1..20,
+            ),
+            has_source_arn: bool,
+        ) {
+            let mut condition = serde_json::json!({ "kms:EncryptionContext:tenant": "a" });
+            if has_source_arn {
+                condition["aws:SourceArn"] = "arn:a".into();
+            }
+            let policy = serde_json::json!({ "Statement": [{
+                "Effect": "Allow",
+                "Action": "kms:*",
+                "Resource": "*",
+                "Condition": { "StringEquals": condition },
+            }] });
+            let regions = vec!["us-east-1".parse().unwrap()];
+            let tested = Tested::new(regions, &BTreeMap::new(), [&policy].into_iter(), [].iter());
+            prop_assert!(tested.may_test_value("Tenant", "b"));
+            prop_assert_eq!(tested.may_test_value("object", "arn:b"), has_source_arn);
+            let groups = [true, false].map(|remembers| {
+                let mut grouper = Grouper::new(&tested, usize::MAX);
+                for (number, (name, value)) in pairs.iter().enumerate() {
+                    assert!(grouper.add_line(line(number, [name, value]).as_bytes()));
+                    grouper.known_lines.retain(|_, _| remembers);
+                }
+                grouper.finish()
+            });
+            prop_assert_eq!(&groups[0], &groups[1]);
+        }
     }
 
     #[test]
@@ -278,7 +331,8 @@ mod tests {
         let tested = Tested::default();
         let mut grouper = Grouper::new(&tested, usize::MAX);
         for number in 0..9 {
-            assert!(grouper.add_line(line(number, ["tenant", ["a", "b"][number % 2]]).as_bytes()));
+            let value = number.to_string();
+            assert!(grouper.add_line(line(number, [["a", "b"][number % 2], &value]).as_bytes()));
         }
         assert!(!grouper.add_line(&line(0, ["tenant", "a"]).as_bytes()[1..]));
         assert_eq!(grouper.known_lines.len(), 2);

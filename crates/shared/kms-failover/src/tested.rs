@@ -163,6 +163,12 @@ impl Tested {
         self.keys.contains(key)
     }
 
+    /// Returns `false` if this value of an encryption context is of the empty class in any Region.
+    pub(crate) fn may_test_value(&self, name: &str, value: &str) -> bool {
+        self.contexts.contains_key(&name.to_lowercase())
+            || value.starts_with("arn:") && self.source_arns != Patterns::default()
+    }
+
     /// Removes the session name and the condition values that nothing tests.
     pub fn reduce(&self, call: &mut Call) {
         call.session
