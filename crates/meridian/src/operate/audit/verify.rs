@@ -237,6 +237,26 @@ impl Report {
     }
 }
 
+/// What a log may be called, the likeliest first: a comparison with another log loads both.
+fn candidates<'a>(log: &'a Log, memories: &'a Memories) -> Result<Vec<&'a LogName>, Failure> {
+    const SAMPLE_STEP: usize = 1_024;
+    let mut names = Vec::from_iter(memories.names_of(log));
+    if names.len() < 2 || !log.directory.exists() {
+        return Ok(names);
+    }
+    let (_, sample) = LogText::read(&log.directory, log.node, |found| {
+        Vec::from_iter(found.step_by(SAMPLE_STEP))
+    })
+    .map_err(unreadable(&log.directory))?;
+    // `judge` reports a candidate that cannot be read.
+    names.sort_by_cached_key(|name| {
+        let remembered = memories.read(name).ok().flatten();
+        let shared = remembered.and_then(|it| it.numbers(sample.iter().copied()).ok());
+        shared.is_none_or(|it| it.is_empty())
+    });
+    Ok(names)
+}
+
 /// None if nobody remembers it. `imports` are the changes that other logs record about this one.
 fn judge(
     log: &Log,
@@ -244,7 +264,7 @@ fn judge(
     keys: Option<&Keys>,
     imports: &[LostLogChange],
 ) -> Result<Option<Judged>, Failure> {
-    for name in memories.names_of(log) {
+    for name in candidates(log, memories)? {
         // Before the records, so that all that is remembered was written when they are read.
         let Some(remembered) = memories.read(name)? else {
             continue;
