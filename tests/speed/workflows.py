@@ -3,8 +3,10 @@
 import contextlib
 import json
 import pathlib
+import select
 import shlex
 import shutil
+import socket
 import subprocess
 import tempfile
 import time
@@ -60,13 +62,20 @@ def reset(options: Namespace) -> None:
 
 def apptest(_: Namespace) -> None:
     """`meridian test` on a correct boto3 program that runs for two seconds, against the same runs without faults."""
-    # The test undoes what a run writes to its own directories.
-    with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory(dir="/dev/shm") as outside:
-        env, log = programs.environment(pathlib.Path(folder)), pathlib.Path(outside, "runs")
+    # The runs report to a socket, because the test undoes what they write to files.
+    with tempfile.TemporaryDirectory() as folder, socket.socket(type=socket.SOCK_DGRAM) as log:
+        env = programs.environment(pathlib.Path(folder))
+        log.bind(("127.0.0.1", 0))
 
         def script(action: str, pause_s: int = 0) -> list[str]:
-            noted = f"echo {action} >> {shlex.quote(str(log))}"
-            return ["sh", "-c", f"{noted}; sleep {pause_s} & {programs.notes(action)} && wait"]
+            noted = f"echo {action} > /dev/udp/127.0.0.1/{log.getsockname()[1]}"
+            return ["bash", "-c", f"{noted}; sleep {pause_s} & {programs.notes(action)} && wait"]
+
+        def new_runs() -> list[str]:
+            runs = []
+            while select.select([log], [], [], 0)[0]:
+                runs.append(log.recv(100).decode().strip())
+            return runs
 
         def run(words: list[str], **variables: str) -> Cost:
             return command("env", f"--chdir={folder}", *words, env=env | variables)()
@@ -74,13 +83,13 @@ def apptest(_: Namespace) -> None:
         scripts = {"setup": script("setup"), "run": script("run", 2), "check": script("check")}
         with running(settings.REGIONS, flags=(), nodes=1) as cluster:
             alone_s = {action: run(words, **cluster.env()).seconds for action, words in scripts.items()}
+        assert new_runs() == list(scripts)
         shutil.rmtree(pathlib.Path(folder, "state"))
         flags = ["--state", "state", "--must-survive", "region-loss"]
         flags += ["--setup", shlex.join(scripts["setup"]), "--check", shlex.join(scripts["check"])]
         for count in (1, 4):
-            log.unlink()
             ours = run([str(settings.BINARY), "test", f"--jobs={count}", *flags, "--", *scripts["run"]])
-            floor = Cost(sum(alone_s[action] for action in log.read_text().split()) / count)
+            floor = Cost(sum(alone_s[action] for action in new_runs()) / count)
             add(f"`meridian test --jobs {count}`", f"the program's runs, {count} at a time", [(floor, ours)])
 
 
