@@ -45,19 +45,19 @@ def reset(options: Namespace) -> None:
             request = urllib.request.Request(env["MERIDIAN_CONTROL_URL"] + path, headers=headers, method="POST")
             urllib.request.urlopen(request, timeout=120).close()
 
-        unchanged = timed(lambda: post("/v1/reset"))
+        reset_cost = timed(lambda: post("/v1/reset"))
 
-        def changed() -> Cost:
+        def after_new_key() -> Cost:
             kms.create_key()
-            cost = unchanged()
+            cost = reset_cost()
             assert not kms.list_keys()["Keys"], "a key survived the reset"
             return cost
 
         post("/v1/snapshot")
         copy = "cp -a", command("cp", "-a", cluster.data_dir / "snapshot", cluster.data_dir.parent)
-        measure(options.turns, "A reset after CreateKey", changed, *copy)
-        unchanged()
-        measure(options.turns, "A reset with nothing to undo", unchanged, *copy)
+        measure(options.turns, "A reset after CreateKey", after_new_key, *copy)
+        reset_cost()
+        measure(options.turns, "A reset with nothing to undo", reset_cost, *copy)
 
 
 def apptest(_: Namespace) -> None:

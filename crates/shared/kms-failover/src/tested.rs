@@ -163,7 +163,7 @@ impl Tested {
         self.keys.contains(key)
     }
 
-    /// Returns `false` if this value of an encryption context is of the empty class in any Region.
+    /// Returns `false` only if no policy or grant can match this value of an encryption context.
     pub(crate) fn may_test_value(&self, name: &str, value: &str) -> bool {
         self.contexts.contains_key(&name.to_lowercase())
             || value.starts_with("arn:") && self.source_arns != Patterns::default()
