@@ -30,6 +30,8 @@ TRAIL_RECORDS = 100
 # More than a node remembers when it groups equal records.
 TENANTS = 5_000
 DENY_ENCRYPT = {"Effect": "Deny", "Principal": "*", "Action": "kms:Encrypt", "Resource": "*"}
+# A policy that tests the context makes the forecast look at each record's value.
+DENY_TENANTS = DENY_ENCRYPT | {"Condition": {"StringLike": {"kms:EncryptionContext:tenant": "t1*"}}}
 Request = tuple[str, str, dict[str, Any]]
 
 
@@ -86,7 +88,8 @@ def history(options: Namespace) -> None:
         load = [("Encrypt", members | {"KeyId": dice.choice(keys), "EncryptionContext": it}) for it in contexts]
         api = cluster.nodes(HOME)[0]["api"]
         script = wrk.ROUND_ROBIN % ",".join(json.dumps(wrk.signed(api, *call)) for call in load)
-        created = kms.create_key(MultiRegion=True, Policy=policy(DENY_ENCRYPT, allow(settings.ACCOUNT, "*")))
+        statements = DENY_ENCRYPT, DENY_TENANTS, allow(settings.ACCOUNT, "*")
+        created = kms.create_key(MultiRegion=True, Policy=policy(*statements))
         denied = created["KeyMetadata"]["KeyId"]
         kms.replicate_key(KeyId=denied, ReplicaRegion=SECOND, Policy=kms.get_key_policy(KeyId=denied)["Policy"])
         with contextlib.suppress(ClientError):

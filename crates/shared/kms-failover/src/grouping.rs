@@ -88,7 +88,7 @@ impl<'a> Grouper<'a> {
     /// Adds one line of an audit log. Returns `false` if it is not a record.
     pub fn add_line(&mut self, line: &[u8]) -> bool {
         let text = lasting_text(line);
-        let text = text.map(|it| without_untested_values(&it, self.tested).unwrap_or(it));
+        let text = text.map(|it| with_stand_ins(&it, self.tested).unwrap_or(it));
         if let Some(known) = text.as_ref().and_then(|it| self.known_lines.get(it)) {
             known
                 .iter()
@@ -170,18 +170,15 @@ fn lasting_text(line: &[u8]) -> Option<Vec<u8>> {
     Some(text)
 }
 
-/// Empties the values of a record's encryption context that nothing tests, such as an object's
-/// name. Returns `None` without a context, and for one with escapes.
-fn without_untested_values(text: &[u8], tested: &Tested) -> Option<Vec<u8>> {
+/// Replaces the values of a record's encryption context, such as an object's name, by what policies
+/// can tell about them. Returns `None` without a context, and for one with escapes.
+fn with_stand_ins(text: &[u8], tested: &Tested) -> Option<Vec<u8>> {
     static MEMBER: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(r#""encryptionContext":"#));
     let (before, rest) = text.split_at_checked(MEMBER.find(text)? + MEMBER.needle().len())?;
     let mut objects = serde_json::Deserializer::from_slice(rest).into_iter();
-    let mut context: BTreeMap<&str, &str> = objects.next()?.ok()?;
-    for (name, value) in &mut context {
-        if !tested.may_test_value(name, value) {
-            *value = "";
-        }
-    }
+    let context: BTreeMap<&str, &str> = objects.next()?.ok()?;
+    let stand_in = |(name, value)| (name, tested.stand_in(name, value));
+    let context: Vec<_> = context.into_iter().map(stand_in).collect();
     let context = serde_json::to_vec(&context).ok()?;
     Some([before, &context, rest.get(objects.byte_offset()..)?].concat())
 }
@@ -274,6 +271,24 @@ mod tests {
         )
     }
 
+    const TENANT: &str = "kms:EncryptionContext:tenant";
+
+    fn tested_by(condition: &Value) -> Tested {
+        let policy = serde_json::json!({ "Statement": [{
+            "Effect": "Allow",
+            "Action": "kms:*",
+            "Resource": "*",
+            "Condition": { "StringLike": condition },
+        }] });
+        let regions = ["us-east-1", "eu-west-1"].map(|it| it.parse().unwrap());
+        Tested::new(
+            regions.into(),
+            &BTreeMap::new(),
+            [&policy].into_iter(),
+            [].iter(),
+        )
+    }
+
     proptest! {
         #[test]
         fn lines_have_the_same_lasting_text_only_if_their_requests_are_equal(
@@ -294,26 +309,20 @@ mod tests {
             pairs in prop::collection::vec(
                 (
                     prop::sample::select(vec!["tenant", "Tenant", "object", "encryptionContext"]),
-                    prop::sample::select(vec!["", "a", "b", r"\u0061", "arn:a", "arn:b"]),
+                    prop::sample::select(vec![
+                        "", "a", "A", "b", r"\u0061", "arn:a", "arn:b", "c1", "c2",
+                        "us-east-1/a", "us-east-1/b", "eu-west-1/a",
+                    ]),
                 ),
                 1..20,
             ),
             has_source_arn: bool,
         ) {
-            let mut condition = serde_json::json!({ "kms:EncryptionContext:tenant": "a" });
+            let mut condition = serde_json::json!({ TENANT: ["a", "c*", "eu-west-1/a"] });
             if has_source_arn {
                 condition["aws:SourceArn"] = "arn:a".into();
             }
-            let policy = serde_json::json!({ "Statement": [{
-                "Effect": "Allow",
-                "Action": "kms:*",
-                "Resource": "*",
-                "Condition": { "StringEquals": condition },
-            }] });
-            let regions = vec!["us-east-1".parse().unwrap()];
-            let tested = Tested::new(regions, &BTreeMap::new(), [&policy].into_iter(), [].iter());
-            prop_assert!(tested.may_test_value("Tenant", "b"));
-            prop_assert_eq!(tested.may_test_value("object", "arn:b"), has_source_arn);
+            let tested = tested_by(&condition);
             let groups = [true, false].map(|remembers| {
                 let mut grouper = Grouper::new(&tested, usize::MAX);
                 for (number, (name, value)) in pairs.iter().enumerate() {
@@ -324,6 +333,18 @@ mod tests {
             });
             prop_assert_eq!(&groups[0], &groups[1]);
         }
+    }
+
+    #[test]
+    fn values_that_match_the_same_patterns_are_parsed_once() {
+        let tested = tested_by(&serde_json::json!({ TENANT: "c*" }));
+        let mut grouper = Grouper::new(&tested, usize::MAX);
+        for (number, value) in ["c1", "d1", "c2", "d2", "c3"].iter().enumerate() {
+            assert!(grouper.add_line(line(number, ["tenant", value]).as_bytes()));
+        }
+        assert_eq!(grouper.known_lines.len(), 2);
+        let counts: Vec<u64> = grouper.finish().iter().map(|it| it.1).collect();
+        assert_eq!(counts, [3, 2]);
     }
 
     #[test]

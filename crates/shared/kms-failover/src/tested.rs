@@ -163,10 +163,25 @@ impl Tested {
         self.keys.contains(key)
     }
 
-    /// Returns `false` only if no policy or grant can match this value of an encryption context.
-    pub(crate) fn may_test_value(&self, name: &str, value: &str) -> bool {
-        self.contexts.contains_key(&name.to_lowercase())
-            || value.starts_with("arn:") && self.source_arns != Patterns::default()
+    /// Equal only for values of an encryption context that have the same class in every Region.
+    pub(crate) fn stand_in(&self, name: &str, value: &str) -> String {
+        let mut stand_in = String::new();
+        for patterns in self.patterns_for(name, value) {
+            // Its class depends on the Region of the key.
+            if self.regions.iter().any(|it| value.contains(it.as_str())) {
+                return format!("={value}");
+            }
+            stand_in.push('+');
+            stand_in.extend(patterns.matching(value).flat_map(|it| ["\0", it]));
+        }
+        stand_in
+    }
+
+    /// What policies and grants compare a value of an encryption context with.
+    fn patterns_for(&self, name: &str, value: &str) -> impl Iterator<Item = &Patterns> {
+        let is_source_arn = value.starts_with("arn:") && self.source_arns != Patterns::default();
+        let by_name = self.contexts.get(&name.to_lowercase()).into_iter();
+        by_name.chain(is_source_arn.then_some(&self.source_arns))
     }
 
     /// Removes the session name and the condition values that nothing tests.
@@ -196,14 +211,8 @@ impl Tested {
     /// Equal for values of an encryption context that match the same, in `region` and in any other
     /// that a service may name in its place. Empty if they match nothing.
     fn class_of_value(&self, name: &str, value: &str, region: &Region) -> String {
-        let source_arns = value.starts_with("arn:").then_some(&self.source_arns);
         let mut class = String::new();
-        for patterns in self
-            .contexts
-            .get(&name.to_lowercase())
-            .into_iter()
-            .chain(source_arns)
-        {
+        for patterns in self.patterns_for(name, value) {
             for other in &self.regions {
                 let moved = value.replace(region.as_str(), other.as_str());
                 for pattern in patterns.matching(&moved) {
