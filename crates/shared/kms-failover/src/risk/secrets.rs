@@ -99,9 +99,9 @@ pub const INVENTORY: [SecretEntry; 15] = [
         name: "credential",
         exposed_by: &[Kit, Node, OperatorDirectory],
         allows: "Call the API as a root or a service",
-        replacement: "Run `meridian secrets --replace ID --kit KIT`, and update your clients. Or \
-            set a new `secret_access_key` in `meridian.toml` on every node of the identity home, \
-            remove it in other Regions, and restart those nodes one at a time.",
+        replacement: "Run `meridian secrets --replace ID --kit KIT`, and update your clients. \
+            Without the kit, set a new `secret_access_key` on one node of the identity home, and \
+            restart that node.",
     },
     SecretEntry {
         kind: SecretKind::AccessKey,
