@@ -112,7 +112,7 @@ def test_regions_are_added_removed_rebuilt_and_moved(shell):
 
 
 @runs(
-    f"{FAILOVER}#Before an outage",
+    "docs/operate/forecast.md",
     f"{FAILOVER}#Promote another Region:meridian key",
     PROMOTE_REGION,
     f"{FAILOVER}#Unblock rotations",
@@ -136,9 +136,9 @@ def test_a_lost_region_is_replaced_and_evicted(shell):
 # The three ways to fail back are alternatives, so each follows a failover of its own.
 @runs(
     *(PROMOTE_REGION, f"{FAILOVER}#Fail back"),
-    *(PROMOTE_REGION, f"{FAILOVER}#Fail back by hand:meridian"),
-    *(PROMOTE_REGION, f"{FAILOVER}#Fail back by hand:aws"),
-    blocks=6,
+    PROMOTE_REGION,
+    *(PROMOTE_REGION, f"{FAILOVER}#Move a primary without an outage"),
+    blocks=5,
 )
 def test_keys_and_the_identity_home_fail_back(shell):
     site = Deployment.generate(shell, {US: 1, EU: 1, WITNESS: 1}).found()
@@ -147,7 +147,7 @@ def test_keys_and_the_identity_home_fail_back(shell):
     ciphertext = site.encrypt(key)
     in_eu = f"--region {EU} --endpoint-url {site.endpoint(EU)}"
 
-    ways = (("amy", "region failback", EU), ("ann", "region promote", US), ("bob", "key promote", EU))
+    ways = (("amy", "region failback", EU), ("ann", None, US), ("bob", "key promote", EU))
     for user, last_command, primary_of_other in ways:
         other = site.create_key(EU, US)
         site.stop(US)
@@ -160,7 +160,10 @@ def test_keys_and_the_identity_home_fail_back(shell):
         site.wait_ready(US)
         shell.wait_for(f"meridian region status --in {US} | grep 'identities  home {EU} .* lag 0'")
 
-        assert "access keys work until" not in shell.paste_through(last_command)
+        # `failback` prints this step for a promotion without a record.
+        reverse = f"meridian region promote --lost {EU} --to {US} --kit recovery.kit"
+        printed = shell.paste_through(last_command) if last_command else shell.run(reverse)
+        assert "access keys work until" not in printed
         wait_until(lambda: site.members(key, US) == [US, EU], "the key has its first primary")
         assert site.members(other, US)[0] == primary_of_other
         # Only the home accepts this, and only if it has the user from the outage.
