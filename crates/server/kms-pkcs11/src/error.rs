@@ -71,3 +71,29 @@ impl From<Error> for TokenError {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cryptoki::context::Function;
+
+    #[test]
+    fn neither_a_failed_login_nor_a_lost_session_is_a_refusal() {
+        use TokenError::{Lost, Module, UserLocked, UserLoggedIn, UserNotFound, WrongPin};
+        let text = |code| format!("C_Login returned {code}");
+        for (code, expected) in [
+            (RvError::PinIncorrect, WrongPin),
+            (RvError::PinExpired, WrongPin),
+            (RvError::PinLocked, UserLocked),
+            (RvError::UserPinNotInitialized, UserNotFound),
+            (RvError::UserAnotherAlreadyLoggedIn, UserLoggedIn),
+            (RvError::DeviceRemoved, Lost(text("DeviceRemoved"))),
+            (RvError::UserNotLoggedIn, Lost(text("UserNotLoggedIn"))),
+            (RvError::ArgumentsBad, Module(text("ArgumentsBad"))),
+        ] {
+            let error = TokenError::from(Error::Pkcs11(code, Function::Login));
+            assert_eq!(error, expected);
+            assert_eq!(error.is_refusal(), code == RvError::ArgumentsBad);
+        }
+    }
+}

@@ -61,15 +61,20 @@ impl Wrapping {
 
 impl Mechanisms {
     pub(crate) fn of(library: &Pkcs11, slot: Slot) -> Result<Self, TokenError> {
+        Self::choose(&library.get_mechanism_list(slot)?, |mechanism| {
+            Ok(library.get_mechanism_info(slot, mechanism)?.max_key_size())
+        })
+    }
+
+    fn choose(
+        listed: &[MechanismType],
+        max_key_size: impl Fn(MechanismType) -> Result<usize, TokenError>,
+    ) -> Result<Self, TokenError> {
         use MechanismType as M;
-        let listed = library.get_mechanism_list(slot)?;
         let lists = |needed: &[M]| needed.iter().all(|one| listed.contains(one));
         // cryptoki leaves vendor-defined mechanisms out of the list, so they are queried by number.
         // Tokens differ in the code that they return for an unknown one.
-        let info = |mechanism| match library
-            .get_mechanism_info(slot, mechanism)
-            .map_err(TokenError::from)
-        {
+        let info = |mechanism| match max_key_size(mechanism) {
             Err(TokenError::Module(_)) => Ok(None),
             info => info.map(Some),
         };
@@ -88,7 +93,7 @@ impl Mechanisms {
             .into_iter()
             .filter(|one| lists(&one.requires()));
         let rsa_bits = match info(M::RSA_PKCS_KEY_PAIR_GEN)? {
-            Some(rsa) if rsa.max_key_size() >= 3072 => 3072,
+            Some(3072..) => 3072,
             _ => 2048,
         };
         Ok(Self {
@@ -128,5 +133,57 @@ impl fmt::Display for Derivation {
             Self::CloudHsmCounterKdf => "CKM_CLOUDHSM_SP800_108_COUNTER_KDF",
         };
         write!(f, "{name} and CKM_AES_GCM")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use MechanismType as M;
+
+    /// The choice for a token that also responds to queries for the `vendor` numbers.
+    fn chosen(listed: &[M], vendor: &[c_ulong], max_key_size: usize) -> Mechanisms {
+        let query = |mechanism| match listed.contains(&mechanism) || vendor.contains(&mechanism) {
+            true => Ok(max_key_size),
+            false => Err(TokenError::Module("unknown mechanism".into())),
+        };
+        Mechanisms::choose(listed, query).unwrap()
+    }
+
+    #[test]
+    fn derivations_need_gcm_and_aes_cbc_is_preferred() {
+        use Derivation::{AesCbc, CloudHsmCounterKdf, CounterKdf};
+        let all = [
+            M::AES_KEY_GEN,
+            M::SP800_108_COUNTER_KDF,
+            M::AES_CBC_ENCRYPT_DATA,
+            M::AES_GCM,
+        ];
+        let cloudhsm = [CLOUDHSM_COUNTER_KDF, CLOUDHSM_AES_GCM];
+        let derivations = |listed, vendor| chosen(listed, vendor, 32).derivations;
+        let ranked = [AesCbc, CounterKdf, CloudHsmCounterKdf];
+        assert_eq!(derivations(&all, &cloudhsm), ranked);
+        assert_eq!(derivations(&all, &cloudhsm[..1]), [AesCbc, CounterKdf]);
+        assert_eq!(derivations(&all[1..], &cloudhsm), []);
+        assert_eq!(derivations(&all[..3], &cloudhsm), []);
+    }
+
+    #[test]
+    fn a_wrapping_needs_its_key_generation_and_rsa_keys_fit_the_token() {
+        use Wrapping::{AesPadded, RsaOaepSha1, RsaOaepSha256};
+        let aes = [M::AES_KEY_GEN, M::AES_KEY_WRAP_PAD, M::RSA_PKCS_OAEP];
+        assert_eq!(chosen(&aes, &[], 32).wrappings, [AesPadded]);
+        let rsa = [M::RSA_PKCS_KEY_PAIR_GEN, M::RSA_PKCS_OAEP, M::AES_KEY_WRAP];
+        let wrappings = chosen(&rsa, &[], 2048).wrappings;
+        assert_eq!(wrappings, [RsaOaepSha256, RsaOaepSha1]);
+        let bits = [2048, 3071, 3072, 16384].map(|max| chosen(&rsa, &[], max).rsa_bits);
+        assert_eq!(bits, [2048, 2048, 3072, 3072]);
+    }
+
+    #[test]
+    fn a_lost_device_is_not_taken_for_a_missing_mechanism() {
+        let lost = TokenError::Lost("removed".into());
+        let chosen = Mechanisms::choose(&[], |_| Err(lost.clone()));
+        assert_eq!(chosen.err(), Some(lost));
     }
 }

@@ -106,3 +106,21 @@ pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> io::Result<(u64, T)> {
     let parsed = bincode::serde::decode_from_slice(body, standard().with_limit::<MOST_BYTES>());
     Ok(parsed.map_err(io::Error::other)?.0)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writer_and_reader_have_the_same_limit() {
+        let reply = |bytes| Reply::Ok(vec![7; bytes].into());
+        let sent = frame(9, &reply(16_000)).unwrap();
+        let (length, body) = sent.split_first_chunk().unwrap();
+        assert_eq!(room(*length).unwrap().len(), body.len());
+        assert_eq!(parse(body).unwrap(), (9, reply(16_000)));
+
+        assert!(frame(9, &reply(MOST_BYTES)).is_err());
+        assert!(room((MOST_BYTES as u32).to_be_bytes()).is_ok());
+        assert!(room((MOST_BYTES as u32 + 1).to_be_bytes()).is_err());
+    }
+}

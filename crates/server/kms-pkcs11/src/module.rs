@@ -150,23 +150,54 @@ impl Module {
 fn attach(address: &TokenAddress) -> Result<(Pkcs11, Slot, Mechanisms), TokenError> {
     let library = Pkcs11::new(&address.module)?;
     library.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))?;
-    let mut slots = library.get_slots_with_token()?;
+    let slot = choose_slot(address, library.get_slots_with_token()?, |slot| {
+        Some(library.get_token_info(slot).ok()?.label().to_owned())
+    })?;
+    let mechanisms = Mechanisms::of(&library, slot)?;
+    Ok((library, slot, mechanisms))
+}
+
+fn choose_slot(
+    address: &TokenAddress,
+    mut slots: Vec<Slot>,
+    label_of: impl Fn(Slot) -> Option<String>,
+) -> Result<Slot, TokenError> {
     // The label counts also where the slot is named: numbers move, and a PIN would go elsewhere.
     slots.retain(|slot| {
         address.slot.is_none_or(|named| named == slot.id())
-            && library
-                .get_token_info(*slot)
-                .is_ok_and(|token| token.label() == address.label)
+            && label_of(*slot).is_some_and(|label| label == address.label)
     });
-    let slot = match slots.as_slice() {
-        [] => return Err(TokenError::NoToken),
-        [slot] => *slot,
-        _ => {
-            return Err(TokenError::Module(
-                "several tokens have this label: set `slot`".into(),
-            ));
+    match slots.as_slice() {
+        [] => Err(TokenError::NoToken),
+        [slot] => Ok(*slot),
+        _ => Err(TokenError::Module(
+            "several tokens have this label: set `slot`".into(),
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slot_is_chosen_only_if_it_alone_matches_label_and_number() {
+        let labels = [None, Some("twin"), Some("twin"), Some("single")];
+        let choose = |label: &str, slot| {
+            let address = TokenAddress {
+                module: "".into(),
+                label: label.into(),
+                slot,
+            };
+            let slots = (0..4u64).map(|id| id.try_into().unwrap()).collect();
+            let label_of = |slot: Slot| labels[slot.id() as usize].map(str::to_owned);
+            choose_slot(&address, slots, label_of).map(|slot| slot.id())
+        };
+        assert_eq!(choose("single", None), Ok(3));
+        assert_eq!(choose("twin", Some(2)), Ok(2));
+        assert!(matches!(choose("twin", None), Err(TokenError::Module(_))));
+        for slot in [0, 1, 4] {
+            assert_eq!(choose("single", Some(slot)), Err(TokenError::NoToken));
         }
-    };
-    let mechanisms = Mechanisms::of(&library, slot)?;
-    Ok((library, slot, mechanisms))
+    }
 }

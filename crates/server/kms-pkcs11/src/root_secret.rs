@@ -120,3 +120,33 @@ impl Token {
         Ok(self.run(seal).await?.to_vec())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_secret_is_recognized_by_its_length_and_then_by_its_tag() {
+        let recover = |bytes: &[u8]| match Operation::recover_secret("root", bytes) {
+            Ok(Operation::Open { sealed, .. }) => Ok((None, sealed.len())),
+            Ok(Operation::Unwrap {
+                wrapping, wrapped, ..
+            }) => Ok((Some(wrapping), wrapped.len())),
+            other => Err(other.err()),
+        };
+        for (tag, wrapping, length) in [
+            (1, Wrapping::Aes, 40),
+            (2, Wrapping::AesPadded, 48),
+            (3, Wrapping::RsaOaepSha256, 384),
+            (4, Wrapping::RsaOaepSha1, 256),
+        ] {
+            let stored = vec![tag; 1 + length];
+            assert_eq!(recover(&stored), Ok((Some(wrapping), length)));
+            // A ciphertext starts with a random salt, which may look like a tag.
+            assert_eq!(recover(&[tag; 124]), Ok((None, 124)));
+        }
+        for damaged in [&[][..], &[0; 41], &[5; 41]] {
+            assert_eq!(recover(damaged), Err(Some(TokenError::InvalidCiphertext)));
+        }
+    }
+}

@@ -275,3 +275,15 @@ pub(super) fn aes_key(more: impl IntoIterator<Item = Attribute>) -> Vec<Attribut
     }
     template
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ciphertext_without_a_whole_commitment_and_tag_is_not_split() {
+        let sealed = [&[1; 32][..], &[2; 12], &[3; 48]].concat();
+        assert_eq!(split(&sealed), Some((&[1; 32], [2; 12], &[3; 48][..])));
+        assert!((0..sealed.len()).all(|length| split(&sealed[..length]).is_none()));
+    }
+}
