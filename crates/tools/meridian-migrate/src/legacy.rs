@@ -290,3 +290,70 @@ impl<'de, V: VariantAccess<'de>> EnumAccess<'de> for Variant<V> {
         Ok((seed.deserialize(index)?, self.fields))
     }
 }
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use kms_state::{Command as Current, State};
+
+    const NOW: Timestamp = Timestamp::from_millis(1_000);
+    /// Generation 7, four empty collections, and 2 forced changes.
+    const OLD_DIRECTORY: (u64, [u64; 4], u32) = (7, [0; 4], 2);
+
+    fn directory() -> kms_state::Directory {
+        kms_state::Directory {
+            generation: 7,
+            forced: 2,
+            ..Default::default()
+        }
+    }
+
+    /// The record `M` of a voting Region, as release 843016f stored it.
+    pub(crate) fn old_meta() -> Vec<u8> {
+        let deployment = DeploymentId::from_random([1; 16]);
+        let identity = (deployment, "us-east-1", Incarnation::from_random([2; 16]));
+        let ballot = (3u64, "us-west-2");
+        let next = (Some(ballot), Some((ballot, OLD_DIRECTORY)));
+        let standing = (false, true, vec!["eu-west-1"], None::<Region>);
+        let time = (NOW, RegionClock::Real);
+        encode(&(identity, OLD_DIRECTORY, time, next, standing))
+    }
+
+    #[test]
+    fn the_record_of_a_region_keeps_its_meaning() {
+        let converted = convert_record(META_KEY, old_meta()).unwrap();
+        let state = State::restore([(META_KEY.to_vec(), converted)]).unwrap();
+        assert_eq!(state.directory(), Some(&directory()));
+        assert_eq!(state.next_directory().unwrap().directory, directory());
+        assert_eq!((state.region_time(), state.calendar_time()), (NOW, NOW));
+        assert_eq!(state.level(), Level::FIRST);
+        assert!(state.has_vote() && !state.is_survey_open());
+        assert!(state.is_isolated_from(&"eu-west-1".parse().unwrap()));
+    }
+
+    #[test]
+    fn a_proposal_keeps_its_index_and_time_whatever_its_outcome() {
+        let old = encode(&(9u64, NOW, "no current outcome"));
+        assert_eq!(convert_record(b"Kid", old.clone()).unwrap(), old);
+        let converted = convert_record(b"Pid", old).unwrap();
+        assert_eq!(converted, encode(&(9u64, NOW, Outcome::Applied)));
+    }
+
+    #[test]
+    fn old_commands_are_converted_but_later_and_doubly_nested_ones_are_refused() {
+        let read = |bytes: Vec<u8>| Some(encode(&decode::<Command<false>>(&bytes).ok()?.0));
+        let tick = Current::Tick { now: NOW };
+        assert_eq!(read(encode(&(1u32, NOW))), Some(encode(&tick)));
+
+        let heard = (44u32, PeerPositions::new());
+        let commit = (38u32, OLD_DIRECTORY);
+        let expected = Current::WithPeerPositions {
+            positions: PeerPositions::new(),
+            command: Box::new(Current::CommitDirectory(directory().into())),
+        };
+        assert_eq!(read(encode(&(&heard, commit))), Some(encode(&expected)));
+        assert_eq!(read(encode(&(&heard, &heard, &tick))), None);
+        let later = Current::RaiseLevel { to: Level::FIRST };
+        assert_eq!(read(encode(&later)), None);
+    }
+}

@@ -326,3 +326,30 @@ pub(crate) fn read_part(input: &mut impl Read) -> io::Result<Vec<u8>> {
         false => Err(io::ErrorKind::UnexpectedEof.into()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kms_raft::StoredMembership;
+
+    #[test]
+    fn the_format_is_that_of_the_snapshot_unless_the_node_has_a_level() {
+        let detect = |meta: &[u8], other_file| {
+            let dir = tempfile::tempdir().unwrap();
+            let header = (None::<LogId>, StoredMembership::default(), [0u8; 32], 2u64);
+            let mut snapshot = SNAPSHOT_MAGIC.to_vec();
+            for part in [&kms_state::encode(&header)[..], b"K", b"other", b"M", meta] {
+                snapshot.extend((part.len() as u32).to_le_bytes().iter().chain(part));
+            }
+            files::write_file(&dir.path().join("snapshots/snapshot-1.snap"), &snapshot).unwrap();
+            files::write_file(&dir.path().join(other_file), b"").unwrap();
+            detect_format(dir.path())
+        };
+        let old = legacy::tests::old_meta();
+        let new = legacy::convert_record(b"M", old.clone()).unwrap();
+        assert_eq!(detect(&old, "lock"), Format::Legacy);
+        assert_eq!(detect(&old, "level"), Format::Later);
+        assert_eq!(detect(&new, "lock"), Format::Later);
+        assert_eq!(detect(&old[..40], "lock"), Format::Unknown);
+    }
+}

@@ -225,3 +225,31 @@ fn with_old_meaning(state: &State, command: Command) -> Command {
         other => other,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kms_raft::{LeaderId, LogId};
+    use std::assert_matches;
+
+    #[test]
+    fn a_log_is_replayed_only_if_it_continues_the_checkpoint() {
+        let id = |term, index| LogId::new(LeaderId { term, node_id: 1 }, index);
+        let replay_after_5 = |term, indexes: &[u64]| {
+            let mut checkpoint = Checkpoint::default();
+            checkpoint.mark.log_id = Some(id(1, 5));
+            let mut log = Log::default();
+            for &index in indexes {
+                let (log_id, payload) = (id(term, index), Payload::Blank);
+                log.entries.insert(index, Entry { log_id, payload });
+            }
+            replay(&"us-east-1".parse().unwrap(), &mut checkpoint, log)
+        };
+        assert_matches!(replay_after_5(1, &[4, 5, 6, 7]), Ok(2));
+        assert_matches!(replay_after_5(2, &[6]), Ok(1));
+        assert_matches!(replay_after_5(1, &[3, 4]), Ok(0));
+        assert_matches!(replay_after_5(1, &[6, 8]), Err(Error::Gap { index: 7, .. }));
+        let other_history = replay_after_5(2, &[5, 6]);
+        assert_matches!(other_history, Err(Error::Diverged { index: 5, .. }));
+    }
+}

@@ -140,3 +140,58 @@ fn resolve(path: &Path) -> Result<PathBuf, Error> {
         (resolved, ..) => resolved.map_err(io_error("find", path)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::assert_matches;
+
+    #[test]
+    fn a_target_that_overlaps_an_input_is_refused_even_through_a_link() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name| root.path().join(name);
+        let input = path("old.migrating/data");
+        files::create_dir(&input).unwrap();
+        std::os::unix::fs::symlink(&input, path("link")).unwrap();
+        for target in ["old.migrating/data/new", "link", "link/new", ".", "old"] {
+            let opened = Staging::open(&path(target), &[&input]);
+            assert_matches!(opened, Err(Error::Overlap { .. }), "{target}");
+        }
+        Staging::open(&path("old.migrating/data2"), &[&input]).unwrap();
+    }
+
+    #[test]
+    fn a_foreign_directory_and_a_concurrent_run_keep_their_files() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name| root.path().join(name);
+        files::write_file(&path("foreign.migrating/result"), b"").unwrap();
+        let foreign = Staging::open(&path("foreign"), &[]);
+        assert_matches!(foreign, Err(Error::Occupied { .. }));
+        assert!(path("foreign.migrating/result").exists());
+
+        let first = Staging::open(&path("new"), &[]).unwrap();
+        files::write_file(&first.result(), b"").unwrap();
+        assert_matches!(Staging::open(&path("new"), &[]), Err(Error::Concurrent(_)));
+        first.publish().unwrap();
+        drop(first);
+        assert!(path("new").exists() && !path("new.migrating").exists());
+    }
+
+    #[test]
+    fn the_run_after_an_abort_starts_empty_and_skips_only_the_work_that_aborted() {
+        let root = tempfile::tempdir().unwrap();
+        let first = Staging::open(&root.path().join("first"), &[]).unwrap();
+        files::write_file(&first.result(), b"").unwrap();
+        files::write_file(&first.scratch("copy"), b"").unwrap();
+        assert_matches!(first.guard_against_abort("sound", || 1), Ok(Some(1)));
+        assert_matches!(first.guard_against_abort("unwinds", || panic!()), Ok(None));
+        // The copy is what an abort at this moment would leave.
+        let abort = || files::copy_tree(&first.dir, &root.path().join("next.migrating")).unwrap();
+        first.guard_against_abort("damaged", abort).unwrap();
+
+        let next = Staging::open(&root.path().join("next"), &[]).unwrap();
+        assert!(!next.result().exists() && !next.scratch("copy").exists());
+        assert_matches!(next.guard_against_abort("damaged", || 1), Ok(None));
+        assert_matches!(next.guard_against_abort("sound", || 1), Ok(Some(1)));
+    }
+}
