@@ -173,24 +173,51 @@ impl ReplicaChecker {
             parameters: &request.parameters,
             ciphertext_key: request.ciphertext_key(),
         };
-        let mut found: Vec<Obstacle> = Vec::new();
-        for obstacle in explain(&self.deployment, lost, &survivor.region, &refused) {
-            // Whatever else a replica would lack is speculation until there is one.
-            if !found
-                .iter()
-                .any(|known| known.cause == Some(obstacle.cause) || known.is_missing_key())
-            {
-                let is_about_key = matches!(
-                    obstacle.cause,
-                    Cause::SingleRegionKey | Cause::NoReplica | Cause::KeyState
-                );
-                let prefix = if is_about_key { "key " } else { "" };
-                found.push(Obstacle::new(
-                    obstacle.cause,
-                    format!("{prefix}{}", obstacle.fact),
-                ));
-            }
+        let explained = explain(&self.deployment, lost, &survivor.region, &refused);
+        let facts = explained
+            .into_iter()
+            .map(|obstacle| (obstacle.cause, obstacle.fact));
+        Ok(distinct_obstacles(facts))
+    }
+}
+
+/// Keeps the first fact of each cause.
+fn distinct_obstacles(facts: impl IntoIterator<Item = (Cause, String)>) -> Vec<Obstacle> {
+    let mut found: Vec<Obstacle> = Vec::new();
+    for (cause, fact) in facts {
+        // Whatever else a replica would lack is speculation until there is one.
+        if !found
+            .iter()
+            .any(|known| known.cause == Some(cause) || known.is_missing_key())
+        {
+            let is_about_key = matches!(
+                cause,
+                Cause::SingleRegionKey | Cause::NoReplica | Cause::KeyState
+            );
+            let prefix = if is_about_key { "key " } else { "" };
+            found.push(Obstacle::new(cause, format!("{prefix}{fact}")));
         }
-        Ok(found)
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_cause_is_reported_once_and_none_after_a_missing_key() {
+        use Cause::{Alias, Grant, KeyState, NoReplica, SingleRegionKey};
+        for (causes, expected) in [
+            ([Grant, Alias, Grant], &["a", "b"][..]),
+            ([KeyState, Grant, Alias], &["key a", "b", "c"]),
+            ([Alias, NoReplica, Grant], &["a", "key b"]),
+            ([SingleRegionKey, Alias, Grant], &["key a"]),
+        ] {
+            let found =
+                distinct_obstacles(causes.into_iter().zip(["a", "b", "c"].map(String::from)));
+            let details = Vec::from_iter(found.into_iter().map(|obstacle| obstacle.detail));
+            assert_eq!(details, expected, "{causes:?}");
+        }
     }
 }

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{
     hash::{BuildHasher, RandomState},
+    ops::ControlFlow,
     sync::LazyLock,
     time::Duration,
 };
@@ -56,6 +57,8 @@ pub(crate) enum Response<'a> {
     Served { output: Value, caller: &'a CallerId },
     Refused { code: String, caller: &'a CallerId },
 }
+
+type SendResult<'a> = Result<Response<'a>, CallError>;
 
 impl RegionAccess {
     /// Sends requests straight to `node`.
@@ -107,28 +110,15 @@ impl RegionAccess {
         &self,
         request: &KeyRequest,
         callers: &'a [CallerId],
-    ) -> Result<Response<'a>, CallError> {
+    ) -> SendResult<'a> {
         let input = self.input(request);
         let mut result = Err(CallError::no_region(&request.operation));
         for caller in callers {
             let client = self.client(&KMS, caller);
-            match client
-                .call_once(&request.operation, &input, CALL_TIMEOUT)
-                .await
-            {
-                Ok(output) => return Ok(Response::Served { output, caller }),
-                Err(CallError::Refused { code, .. }) if ACCEPTED.contains(&code.as_str()) => {
-                    return Ok(Response::Served {
-                        output: Value::Null,
-                        caller,
-                    });
-                }
-                Err(CallError::Refused { code, .. }) if Obstacle::of_error(&code).is_some() => {
-                    result = result.or(Ok(Response::Refused { code, caller }));
-                }
-                Err(error) if error.is_retryable() => return Err(error),
-                // A session that has ended says nothing about the program's later ones.
-                Err(error) => result = result.or(Err(error)),
+            let reply = client.call_once(&request.operation, &input, CALL_TIMEOUT);
+            match merge_reply(result, caller, reply.await) {
+                ControlFlow::Break(decided) => return decided,
+                ControlFlow::Continue(so_far) => result = so_far,
             }
         }
         result
@@ -208,4 +198,116 @@ pub(crate) fn without_alias(request: &KeyRequest, key: &KeyArn) -> Option<KeyReq
     alias_in(name.as_str()?)?;
     *name = key.to_string().into();
     Some(by_arn)
+}
+
+/// Adds one caller's reply to the result of the earlier callers. Breaks if the result is final.
+fn merge_reply<'a>(
+    earlier: SendResult<'a>,
+    caller: &'a CallerId,
+    reply: Result<Value, CallError>,
+) -> ControlFlow<SendResult<'a>, SendResult<'a>> {
+    let served = |output| ControlFlow::Break(Ok(Response::Served { output, caller }));
+    match reply {
+        Ok(output) => served(output),
+        Err(CallError::Refused { code, .. }) if ACCEPTED.contains(&code.as_str()) => {
+            served(Value::Null)
+        }
+        Err(CallError::Refused { code, .. }) if Obstacle::of_error(&code).is_some() => {
+            ControlFlow::Continue(earlier.or(Ok(Response::Refused { code, caller })))
+        }
+        Err(error) if error.is_retryable() => ControlFlow::Break(Err(error)),
+        // A session that has ended says nothing about the program's later ones.
+        Err(error) => ControlFlow::Continue(earlier.or(Err(error))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: &str = "arn:aws:kms:us-east-1:111122223333:key/mrk-1234abcd12ab34cd56ef1234567890ab";
+    const ALIAS: &str = "arn:aws:kms:us-east-1:111122223333:alias/us-east-1";
+
+    fn request(operation: &str, parameters: Value) -> KeyRequest {
+        KeyRequest {
+            operation: operation.into(),
+            parameters,
+        }
+    }
+
+    #[test]
+    fn only_the_region_of_key_arns_moves_and_only_decrypt_is_no_dry_run() {
+        let survivor = RegionAccess {
+            region: "eu-west-1".parse().unwrap(),
+            endpoint: Endpoint::parse("http://127.0.0.1:1", &AwsEnvironment::default()).unwrap(),
+            admin_address: String::new(),
+        };
+        let moved = |arn: &str| arn.replace(":us-east-1:", ":eu-west-1:");
+        let role = "arn:aws:iam::111122223333:role/app";
+        for (name, value, moved) in [
+            ("KeyId", KEY, &*moved(KEY)),
+            ("SourceKeyId", ALIAS, &moved(ALIAS)),
+            ("KeyId", "alias/us-east-1", "alias/us-east-1"),
+            ("GranteePrincipal", role, role),
+        ] {
+            let input = |operation| survivor.input(&request(operation, json!({ name: value })));
+            assert_eq!(input("Decrypt"), json!({ name: moved }));
+            assert_eq!(input("Sign"), json!({ name: moved, "DryRun": true }));
+        }
+    }
+
+    #[test]
+    fn only_an_alias_is_replaced_by_the_arn() {
+        let sign = |key: Value| request("Sign", json!({ "KeyId": key, "MessageType": "RAW" }));
+        let replaced = |key| without_alias(&sign(key), &KEY.parse().unwrap());
+        assert_eq!(replaced("alias/app".into()), Some(sign(KEY.into())));
+        assert_eq!(replaced(ALIAS.into()), Some(sign(KEY.into())));
+        assert_eq!(replaced(KEY.into()), None);
+        assert_eq!(replaced(Value::Null), None);
+    }
+
+    #[test]
+    fn a_success_wins_over_the_first_refusal_which_wins_over_an_ended_session() {
+        let reply = |code: &str| match code {
+            "Ok" => Ok(Value::Null),
+            _ => Err(CallError::Refused {
+                service: "KMS",
+                region: String::new(),
+                operation: String::new(),
+                status: 400,
+                code: format!("{code}Exception"),
+                message: String::new(),
+                is_retryable: code == "Throttling",
+            }),
+        };
+        let callers = ["first", "second"].map(|id| CallerId {
+            access_key_id: id.into(),
+            session_token: None,
+        });
+        for (codes, expected) in [
+            (["Ok", "Throttling"], "first served"),
+            (["AccessDenied", "Ok"], "second served"),
+            (["ExpiredToken", "DryRunOperation"], "second served"),
+            (["KMSInvalidSignature", "Ok"], "first served"),
+            (["AccessDenied", "Disabled"], "first refused"),
+            (["AccessDenied", "ExpiredToken"], "first refused"),
+            (["ExpiredToken", "Disabled"], "second refused"),
+            (["ExpiredToken", "ExpiredToken"], "failed"),
+            // The second caller might have been served, so the refusal is no verdict.
+            (["AccessDenied", "Throttling"], "retry"),
+        ] {
+            let (ControlFlow::Break(result) | ControlFlow::Continue(result)) =
+                callers.iter().zip(codes).try_fold(
+                    Err(CallError::no_region("Sign")),
+                    |earlier, (caller, code)| merge_reply(earlier, caller, reply(code)),
+                );
+            let found = match result {
+                Ok(Response::Served { caller, .. }) => format!("{} served", caller.access_key_id),
+                Ok(Response::Refused { caller, .. }) => format!("{} refused", caller.access_key_id),
+                Err(error) if error.is_retryable() => "retry".into(),
+                Err(_) => "failed".into(),
+            };
+            assert_eq!(found, expected, "{codes:?}");
+        }
+    }
 }
