@@ -33,7 +33,8 @@ pub(crate) fn reconcile(
     if region.state.is_excluded() {
         return Ok(result);
     }
-    let (deployment, directory) = (region.state.deployment(), region.state.directory());
+    let deployment = region.state.deployment();
+    let directory = region.state.directory();
     let voters = voters(&region.name, deployment, directory, summaries)?;
     let keys: BTreeSet<&KeyId> = voters.iter().flat_map(|v| v.registers.keys()).collect();
     let keys = Vec::from_iter(keys);

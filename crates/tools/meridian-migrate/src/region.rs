@@ -240,7 +240,8 @@ mod tests {
             checkpoint.mark.log_id = Some(id(1, 5));
             let mut log = Log::default();
             for &index in indexes {
-                let (log_id, payload) = (id(term, index), Payload::Blank);
+                let log_id = id(term, index);
+                let payload = Payload::Blank;
                 log.entries.insert(index, Entry { log_id, payload });
             }
             replay(&"us-east-1".parse().unwrap(), &mut checkpoint, log)
