@@ -9,14 +9,14 @@ use bytes::Bytes;
 use kms_audit::{
     Answer, AuditLog, Copies, Event, Holdings, Part, Question, Record, Search, UserIdentity,
 };
-use kms_engine::group::AuditRecords;
+use kms_engine::{clock::Clock, group::AuditRecords};
 use kms_raft::{Applied, blocking};
 use kms_state::{Command, Origin, Proposal};
 use kms_transport::{
     KeepAuditRequest, async_trait,
     region_messages::{RememberRequest, remember_reply::Answer as RememberAnswer},
 };
-use kms_types::{NodeId, Region};
+use kms_types::{NodeId, Region, Timestamp};
 use serde_json::{Value, json};
 use std::{io, sync::Arc};
 use tokio::sync::watch;
@@ -36,6 +36,7 @@ pub(crate) struct ForwardedChanges {
     pub(crate) region: Region,
     /// Says what time it is.
     pub(crate) applied: watch::Receiver<Arc<Applied>>,
+    pub(crate) clock: Arc<dyn Clock>,
     pub(crate) remembered: Arc<RememberedLogs>,
 }
 
@@ -63,7 +64,8 @@ impl AuditRecords for ForwardedChanges {
         if is_bookkeeping(&proposal.command) {
             return true;
         }
-        let time = self.applied.borrow().state.region_time();
+        let region_time = self.applied.borrow().state.calendar_time();
+        let time = record_time(region_time, self.clock.now());
         let identity = UserIdentity::service("node.meridian.internal");
         let event = Event::Operator("ForwardedChange");
         // The same for each attempt of one proposal, as its effect is.
@@ -170,6 +172,14 @@ fn parameters(from: NodeId, proposal: &Proposal) -> Value {
     })
 }
 
+/// Members of a new Region forward changes before its first tick, when it has no time yet.
+fn record_time(of_region: Timestamp, of_node: Timestamp) -> Timestamp {
+    match of_region.as_millis() {
+        0 => of_node,
+        _ => of_region,
+    }
+}
+
 /// What nodes tell their leader all the time, and what decides about no key, policy or identity.
 /// Every other change is recorded, whoever it says that it is of.
 fn is_bookkeeping(command: &Command) -> bool {
@@ -181,4 +191,16 @@ fn is_bookkeeping(command: &Command) -> bool {
             | Command::ForgetServiceEvents { .. }
             | Command::AcknowledgeAuditRecords { .. }
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_change_before_the_first_tick_is_dated_by_the_nodes_clock() {
+        let [region, node] = [1_000, 2_000].map(Timestamp::from_millis);
+        assert_eq!(record_time(Timestamp::default(), node), node);
+        assert_eq!(record_time(region, node), region);
+    }
 }

@@ -315,6 +315,7 @@ async fn join_group(
         copies,
         region: config.region.clone(),
         applied: storage.applied.clone(),
+        clock: clock.clone(),
     };
     Ok(Group::new(GroupParts {
         node: config.node,
