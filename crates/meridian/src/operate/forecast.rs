@@ -100,13 +100,14 @@ pub(super) async fn run(
     let replayed = callers::replay(target, args, &facts, nodes, &mut forecasts, diff).await;
     let callers::Replayed {
         period,
-        lacks_callers,
+        mut lacking_callers,
         not_compared,
     } = replayed;
     let mut callers = forecasts.values().flat_map(|forecast| &forecast.callers);
     let unchecked = Vec::from_iter(unchecked(&facts));
     let failing = text::list(forecasts.iter().filter(|it| it.1.fails()).map(|it| it.0));
     let needs = |check| !args.allow_unchecked.contains(&check);
+    lacking_callers.retain(|_| needs(OptionalCheck::Callers));
     let checks = Checks::default()
         .fail_if(
             !failing.is_empty(),
@@ -118,7 +119,7 @@ pub(super) async fn run(
             "not all replicas were compared (--allow-unchecked access accepts that)",
         )
         .skip_if(
-            lacks_callers && needs(OptionalCheck::Callers),
+            !lacking_callers.is_empty(),
             "not all callers were checked (--allow-unchecked callers accepts that)",
         );
     let verdict = match checks.verdict() {
@@ -140,7 +141,8 @@ pub(super) async fn run(
         let printer = text::ForecastPrinter {
             regions: &regions,
             identity_home: facts.identity_home(),
-            is_complete: unchecked.is_empty() && checks.verdict() != Verdict::Inconclusive,
+            is_complete: unchecked.is_empty(),
+            lacking_callers: &lacking_callers,
             period: &period.words,
         };
         for paragraph in printer.paragraphs(&forecasts) {

@@ -43,8 +43,8 @@ pub(super) struct Period {
 /// What the replay has covered.
 pub(super) struct Replayed {
     pub(super) period: Period,
-    /// Whether more requests may have been left out than the operator accepts.
-    pub(super) lacks_callers: bool,
+    /// The Regions of which more requests may have been left out than the operator accepts.
+    pub(super) lacking_callers: Vec<Region>,
     /// The replicas that could not be compared.
     pub(super) not_compared: Option<String>,
 }
@@ -70,7 +70,7 @@ pub(super) async fn replay(
             from: None,
             until: None,
         },
-        lacks_callers: false,
+        lacking_callers: Vec::new(),
         not_compared: None,
     };
     let forecasts = forecasts.iter_mut();
@@ -114,7 +114,7 @@ pub(super) async fn replay(
                     .gaps
                     .push(other.as_ref().err().cloned().unwrap_or(silence));
                 forecast.callers = Some(check);
-                result.lacks_callers = true;
+                result.lacking_callers.push(lost.clone());
                 continue;
             }
         };
@@ -135,8 +135,9 @@ pub(super) async fn replay(
         }
         let replayed =
             callers::forecast(deployment, lost, &requests, &sessions, &forecast.wanted());
-        result.lacks_callers |=
-            !check.gaps.is_empty() || replayed.counts.unjudged_percent() > args.allow_unjudged;
+        if !check.gaps.is_empty() || replayed.counts.unjudged_percent() > args.allow_unjudged {
+            result.lacking_callers.push(lost.clone());
+        }
         forecast.add_callers(lost, replayed, &result.period.words, check);
     }
     let example = not_compared.first_key_value().map(|(key, why)| {

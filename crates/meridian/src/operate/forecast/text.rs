@@ -25,6 +25,8 @@ pub(super) struct ForecastPrinter<'a> {
     pub(super) regions: &'a [&'a str],
     pub(super) identity_home: Option<&'a Region>,
     pub(super) is_complete: bool,
+    /// The Regions whose outcome is unknown for want of their own requests.
+    pub(super) lacking_callers: &'a [Region],
     /// The period whose requests were replayed.
     pub(super) period: &'a str,
 }
@@ -38,7 +40,7 @@ impl ForecastPrinter<'_> {
             (
                 (
                     self.is_detailed().then_some(lost),
-                    self.summary(forecast),
+                    self.summary(lost, forecast),
                     problems,
                 ),
                 (lost, forecast),
@@ -106,10 +108,11 @@ impl ForecastPrinter<'_> {
         String::from_iter(shown) + &rest(groups.len(), limit)
     }
 
-    fn summary(&self, forecast: &Forecast) -> String {
+    fn summary(&self, lost: &Region, forecast: &Forecast) -> String {
+        let is_complete = self.is_complete && !self.lacking_callers.contains(lost);
         let verdict = match forecast.fails() {
             true => "something FAILS",
-            false if self.is_complete => "no failure is found",
+            false if is_complete => "no failure is found",
             false => "the outcome is UNKNOWN",
         };
         let callers = forecast.callers.as_ref().map(|check| {
@@ -313,9 +316,31 @@ mod tests {
             regions: &regions,
             identity_home: None,
             is_complete: true,
+            lacking_callers: &[],
             period: "the last day",
         }
         .paragraphs(&forecasts.collect())
+    }
+
+    #[test]
+    fn only_the_region_whose_requests_are_missing_has_an_unknown_outcome() {
+        let names = ["eu-west-1", "us-east-1"];
+        let regions = names.map(|name| name.parse::<Region>().unwrap());
+        let printer = ForecastPrinter {
+            regions: &names,
+            identity_home: None,
+            is_complete: true,
+            lacking_callers: &regions[1..],
+            period: "the last day",
+        };
+        let forecasts = regions.clone().map(|region| (region, Forecast::default()));
+        assert_eq!(
+            printer.paragraphs(&forecasts.into()),
+            [
+                "If eu-west-1 is lost, no failure is found.",
+                "If us-east-1 is lost, the outcome is UNKNOWN."
+            ]
+        );
     }
 
     #[test]
