@@ -19,16 +19,20 @@ PROMOTE_REGION = f"{FAILOVER}#Promote another Region:meridian region"
 ROOT_KEYS = "docs/operate/root-keys.md"
 
 
-@runs("docs/operate/deploy.md#Deploy two Regions and a witness", "docs/operate/monitoring.md", blocks=2)
+@runs("docs/operate/deploy.md#Deploy two Regions and a witness", "docs/operate/monitoring.md", blocks=3)
 def test_two_regions_and_a_witness_become_healthy(shell):
     (shell.root / "var/backups/meridian").mkdir(parents=True)
     shell.paste_through("meridian init")
     site = Deployment(shell).found()
-    key = site.create_key(US, EU)
-    assert len(site.jobs) == 7 and site.decrypts(site.encrypt(key), EU)
+    key = re.search(r"mrk-\w+", shell.paste_through("replicate-key"))[0]
+    shell.paste_through("create-alias")
+    ciphertext = site.encrypt(key)
+    assert len(site.jobs) == 7
+    wait_until(lambda: site.decrypts(ciphertext, EU), "the replica decrypts")
     shell.wait_for("meridian status")
     shell.paste_rest()
     assert key in shell.run("cat registers.jsonl")
+    assert "1970-" not in shell.run("meridian audit tail")
 
 
 @runs("docs/operate/server.md#:meridian ", "docs/operate/upgrade.md", blocks=8)
@@ -358,20 +362,28 @@ def test_key_files_are_copied_by_hand(shell):
     assert site.decrypts(ciphertext)
 
 
-@runs("docs/operate/theft.md", blocks=2)
+@runs("docs/operate/theft.md", blocks=4)
 def test_a_thief_is_locked_out(shell):
     site = Deployment.generate(shell, {US: 3}).found()
     ciphertext = site.encrypt(site.create_key())
     shell.run("cp authority/recovery.kit .")
     site.lose_disk(US, 2)
+    theft = shell.pending[0]
     shell.paste_through("meridian theft", typed=f"{US}/2")
     assert site.decrypts(ciphertext)
     name = re.search(r"AKIA\w+", shell.run("cat operator/credentials"))[0]
-    shell.export(MERIDIAN_OPERATOR=shell.cwd / "after-theft/operator", ROOT_KEY_ID=name)
-    shell.run("cp after-theft/recovery.kit .")
+    shell.export(ROOT_KEY_ID=name)
+    shell.run("unset AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY")
+    shell.paste_through("AWS_SHARED_CREDENTIALS_FILE")
     shell.paste_through("meridian secrets", code=1)
     shell.paste_through("--replace", typed=name)
-    assert name not in shell.paste_rest()
+    assert name not in shell.paste_through("--acknowledge")
+    assert "offline copies" not in shell.run(theft)
+    shell.paste_through("cert api 1")
+    shell.run(f"cp node-1-api/api.* {site.directory(US)}")
+    shell.paste_rest()
+    shell.wait_for(f"aws kms list-keys --endpoint-url {site.endpoint(US)} --ca-bundle after-theft/operator/api-ca.pem")
+    shell.run("meridian kit operator --kit final.kit --output another")
 
 
 @runs("docs/operate/hsms.md", blocks=1)

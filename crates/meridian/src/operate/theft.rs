@@ -22,9 +22,9 @@ pub(crate) const EXAMPLES: &str = "Examples:
   meridian theft --node 2 --in us-east-1 --kit recovery.kit --output after-theft
   meridian theft --certificate ann.pem --kit recovery.kit --output after-theft
 
-Repeat the same command after an interruption, and after you have replaced the credentials that it
-lists. If the nodes' files are read-only, it stops after the removal: run `meridian region rekey
---files`, and repeat it.";
+Repeat the same command, with the old kit, after an interruption, and after you have replaced the
+credentials that it lists. If the nodes' files are read-only, it stops after the removal: run
+`meridian region rekey --files`, and repeat it.";
 
 #[derive(Debug, Args)]
 pub(crate) struct TheftArgs {
@@ -85,7 +85,6 @@ pub(crate) async fn run(args: TheftArgs) -> Result<(), Failure> {
             .operator
             .iter()
             .for_each(|it| say!("Use `{}` from now on.", it.display()));
-        report.kit.iter().for_each(|it| say!("{}", seal.advice(it)));
         secrets::print(&report.secrets);
     });
     Ok(Remainder::conclude(&report.change.remainders)?)

@@ -133,9 +133,8 @@ pub const INVENTORY: [SecretEntry; 15] = [
         allows: "Impersonate the API to clients",
         replacement: "Run `meridian cert api-authority`, give clients both authorities, install \
             certificates from `meridian cert api`, and withdraw the old authority. Put \
-            the new one into a kit with `meridian kit unpack`, `kit create` and `kit \
-            register`, \
-            and destroy the earlier kits.",
+            the new one into a kit with `meridian kit unpack`, `kit create --config` and `kit \
+            register`. Destroy the earlier kits once this list is empty.",
     },
     SecretEntry {
         kind: SecretKind::ThiefChanges,
