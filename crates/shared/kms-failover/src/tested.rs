@@ -106,10 +106,16 @@ impl Tested {
     }
 
     fn add_condition(&mut self, test: ConditionTest<'_>, variables: &[Context]) {
-        // One value of the context may be compared with another.
-        if test.variables().any(|key| key.starts_with(CONTEXT_PREFIX)) {
-            for name in document::inputs(test).filter_map(|key| key.strip_prefix(CONTEXT_PREFIX)) {
-                self.contexts.entry(name.to_owned()).or_default().is_typed = true;
+        // No pattern tells which values match one that varies with the request.
+        if test.variables().any(varies_with_request) {
+            for input in document::inputs(test) {
+                let patterns = match (input.strip_prefix(CONTEXT_PREFIX), input) {
+                    (Some(name), _) => self.contexts.entry(name.to_owned()).or_default(),
+                    (_, "aws:userid") => &mut self.sessions,
+                    (_, "aws:sourcearn") => &mut self.source_arns,
+                    _ => continue,
+                };
+                patterns.is_typed = true;
             }
         }
         // A value that matches by a variable without a known value is hashed, so that its call is
@@ -278,6 +284,14 @@ impl Patterns {
             .filter(|(_, (start, pattern))| value.starts_with(start) && pattern.matches(value));
         wildcards.map(|(text, _)| text.as_str()).chain(literal)
     }
+}
+
+/// Returns `true` for a policy variable whose value comes from the request or its key, and not from
+/// the caller.
+fn varies_with_request(variable: &str) -> bool {
+    let of_caller = ["aws:principal", "aws:user", "aws:sourceidentity"];
+    variable.starts_with("kms:")
+        || variable.starts_with("aws:") && !of_caller.iter().any(|it| variable.starts_with(it))
 }
 
 /// Returns for each identity what policy variables stand for.

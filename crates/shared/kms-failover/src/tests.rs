@@ -316,6 +316,28 @@ fn a_success_that_depends_on_a_policy_variable_is_not_taken_for_a_revocation() {
     }
 }
 
+#[test]
+fn requests_that_only_a_variable_of_the_request_tells_apart_are_judged_apart() {
+    let tenant = "kms:EncryptionContext:tenant";
+    for (operator, condition_key, pattern) in [
+        ("StringNotLike", "aws:userid", format!("*:${{{tenant}}}")),
+        (
+            "StringNotEquals",
+            tenant,
+            "${aws:ResourceTag/tenant}".into(),
+        ),
+    ] {
+        let mut other = allow(&arn(OTHER));
+        other["Condition"] = json!({ operator: { condition_key: pattern } });
+        let tagged = key_with("tags", json!({ "tenant": "job" }));
+        let copies = [(HOME, tagged.clone()), (OTHER, tagged)];
+        let deployment = deployment(&[allow(&arn(HOME)), other], &copies);
+        let records = ["blue", "job", "red"].map(|it| encryption(json!({ "tenant": it })));
+        let found = replay(&deployment, &records);
+        assert_eq!(counts(&found), [2, 1, 0, 0], "{condition_key}");
+    }
+}
+
 const SERVICE: &str = "backup.amazonaws.com";
 
 fn by_service() -> Value {
