@@ -67,6 +67,8 @@ pub(crate) struct ActiveFile {
     path: PathBuf,
     file: File,
     journal: Journal,
+    journal_path: PathBuf,
+    journal_inode: u64,
     length_bytes: u64,
     inode: u64,
     /// The name of the newest full file.
@@ -111,6 +113,8 @@ impl ActiveFile {
         let id = id.map_err(open_error("name", &path))?;
         let journal_path = path.with_extension("journal");
         let journal = open_regular(&journal_path, private().read(true))?;
+        let metadata = journal.metadata();
+        let journal_inode = metadata.map_err(open_error("open", &journal_path))?.ino();
         let (mut journal, journaled) =
             Journal::open(journal, &id).map_err(open_error("read", &journal_path))?;
         if let Some(journaled) = &journaled {
@@ -144,6 +148,8 @@ impl ActiveFile {
             path,
             file,
             journal,
+            journal_path,
+            journal_inode,
             length_bytes: scan.whole_bytes,
             inode,
             tail: SharedTail::default(),
@@ -215,8 +221,10 @@ impl ActiveFile {
             })
     }
 
+    /// The journal counts too, because only it has the newest lines after a power cut.
     pub(crate) fn check_linked(&self) -> Option<WriteFault> {
         check_linked(&self.path, self.inode)
+            .or_else(|| check_linked(&self.journal_path, self.journal_inode))
     }
 
     fn lock_tree(&self) -> MutexGuard<'_, RecordTree> {

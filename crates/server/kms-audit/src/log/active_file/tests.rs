@@ -35,6 +35,16 @@ fn reopened(content: &[u8]) -> (tempfile::TempDir, ActiveFile) {
 }
 
 #[test]
+fn a_deleted_file_or_journal_is_a_fault() {
+    for name in ["audit-1.jsonl", "audit-1.journal"] {
+        let (directory, file) = reopened(&line(1));
+        assert_eq!(file.check_linked(), None);
+        fs::remove_file(directory.path().join(name)).unwrap();
+        assert_eq!(file.check_linked(), Some(WriteFault::Missing), "{name}");
+    }
+}
+
+#[test]
 fn new_file_is_private_and_survives_reopening() {
     let directory = tempfile::tempdir().unwrap();
     let mut file = ActiveFile::open(directory.path(), 1, rotated_at(1 << 20)).unwrap();
@@ -306,6 +316,8 @@ pub(crate) fn on_a_full_disk() -> ActiveFile {
         path,
         file,
         journal: Journal::open(tempfile::tempfile().unwrap(), "").unwrap().0,
+        journal_path: PathBuf::new(),
+        journal_inode: 0,
         length_bytes: 0,
         inode: 0,
         last_name: FullName::default(),
