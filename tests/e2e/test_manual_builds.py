@@ -97,7 +97,7 @@ def test_every_fuzz_target_runs(shell):
     shell.paste_rest()
 
 
-@runs("docs/reference/performance.md", blocks=3, private_network=False)
+@runs("docs/reference/performance.md", blocks=2, private_network=False)
 def test_the_measurements_can_be_repeated(shell):
     for name, package in (("wrk", "wrk"), ("h2load", "nghttp2-client"), ("etcd", "etcd-server")):
         debian.program(name, package)
@@ -106,12 +106,10 @@ def test_the_measurements_can_be_repeated(shell):
     use_package_managers(shell)
     for name in (".venv", "tests"):
         (shell.cwd / name).symlink_to(settings.ROOT / name)
-    shell.run('mkdir -p target/dist && ln -s "$(command -v meridian)" target/dist/')
+    shell.run('mkdir -p target/release && ln -s "$(command -v meridian)" target/release/')
     shell.replace("tests/speed/run", "tests/speed/run --short")
     shell.replace("--turns 3", "--turns 1")
     shell.replace("--seconds 0.2", "--seconds 0.02")
-    shell.replace("AUDIT_FILES=7", "AUDIT_FILES=1")
     shell.replace("--repeat 25", "--repeat 2")
     assert "Meridian against Vault" in shell.paste_through("calls vault")
-    assert "1 passed" in shell.paste_through("ten_million")
     shell.paste_rest()
